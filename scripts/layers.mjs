@@ -50,7 +50,7 @@ const LAYERS = {
   },
   'engines/database': {
     layers: UP_TO_ENGINE,
-    files: ['node/internals.ts', 'cluster/strategies/postgres-{database,client}.ts'],
+    files: ['node/internals.ts', 'cluster/strategies/{postgres-database,postgres-client,staggered-race}.ts'],
     packages: ['ioredis'],
   },
   actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },

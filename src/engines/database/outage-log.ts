@@ -1,17 +1,19 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 
-/** Logs one line when a node loses a server, and one when all its stores work again, however many stores it has. */
+/** Logs one line when a node loses a server or a shard, and one when all its stores there work again. */
 export class OutageLog {
-  readonly #server: string
+  readonly server: string
   readonly #clock: Clock
   readonly #logger: Logger
   /** The sessions of the stores that have not recovered yet. */
   readonly #failed = new Set<number>()
+  /** The pools that have failed to connect. On a sharded server, each store has its own. */
+  readonly #disconnected = new Set<object>()
   #outage: { readonly since: number; hasEndedLeases: boolean } | undefined
 
   constructor(server: string, clock: Clock, logger: Logger) {
-    this.#server = server
+    this.server = server
     this.#clock = clock
     this.#logger = logger
   }
@@ -20,12 +22,14 @@ export class OutageLog {
     return this.#outage !== undefined
   }
 
-  /** An attempt to connect has failed. */
-  begin(error: Error): void {
-    if (this.#outage !== undefined) return
-    this.#outage = { since: this.#clock.now(), hasEndedLeases: false }
-    const effect = 'Calls wait until their timeout, and locks are lost if this outlasts the lease'
-    this.#logger.warn({ server: this.#server, err: error }, `${error.message}. ${effect}`)
+  connectFailed(pool: object, error: Error): void {
+    this.#begin(error)
+    this.#disconnected.add(pool)
+  }
+
+  /** A pool has closed. */
+  forgetPool(pool: object): void {
+    this.#disconnected.delete(pool)
   }
 
   leaseLapsed(): void {
@@ -34,7 +38,7 @@ export class OutageLog {
 
   /** A store has no valid lease because of `error`. */
   storeFailed(sessionId: number, error: Error): void {
-    this.begin(error)
+    this.#begin(error)
     this.#failed.add(sessionId)
   }
 
@@ -44,8 +48,10 @@ export class OutageLog {
   }
 
   /** The server has answered a request. The line is a warning, because the default logger prints nothing less. */
-  answered(): void {
-    if (this.#outage === undefined || this.#failed.size > 0) return
+  answered(pool: object): void {
+    if (this.#outage === undefined) return
+    this.#disconnected.delete(pool)
+    if (this.#failed.size > 0 || this.#disconnected.size > 0) return
     const { since, hasEndedLeases } = this.#outage
     this.#outage = undefined
 
@@ -53,6 +59,13 @@ export class OutageLog {
     const effect = hasEndedLeases
       ? '. This node has lost its locks, so its singletons, services and actors restart'
       : ''
-    this.#logger.warn({ server: this.#server }, `${this.#server} is available again after ${seconds} s${effect}`)
+    this.#logger.warn({ server: this.server }, `${this.server} is available again after ${seconds} s${effect}`)
+  }
+
+  #begin(error: Error): void {
+    if (this.#outage !== undefined) return
+    this.#outage = { since: this.#clock.now(), hasEndedLeases: false }
+    const effect = 'Calls wait until their timeout, and locks are lost if this outlasts the lease'
+    this.#logger.warn({ server: this.server, err: error }, `${error.message}. ${effect}`)
   }
 }

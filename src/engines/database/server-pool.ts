@@ -22,7 +22,17 @@ const WATCHDOG_INTERVAL_MS = 250
 /** How long the server must block a node before `tsunagi status` reports it. */
 const BLOCKED_ALARM_MS = 10_000
 
-const pools = new WeakMap<object, Set<ServerPool>>()
+/** What a node's pools for one driver have in common. There is only one pool, unless the server is sharded. */
+interface Server {
+  readonly driver: Driver
+  readonly context: Pick<EngineContext, 'clock' | 'host' | 'logger'>
+  readonly pools: Set<ServerPool>
+  readonly logThrottle: LogThrottle
+  isSharded: boolean
+}
+
+/** The servers that each node uses. */
+const servers = new WeakMap<object, Set<Server>>()
 
 /** One attempt to connect, and the connection that it yields. */
 interface Attempt {
@@ -43,6 +53,9 @@ interface RequestOptions {
 
 /** A session that uses a {@link ServerPool}. */
 interface Member {
+  readonly store: string
+  /** The server is sharded, so the session now belongs to its store's own pool. */
+  moved(pool: ServerPool): void
   /** The change log may have new rows. */
   wake(): void
   /** Another server has become the primary. */
@@ -51,39 +64,68 @@ interface Member {
   joinHeartbeat(intervalMs: number): void
 }
 
-/** A node's connections to one server, shared by all its stores. It reconnects on demand. */
+/**
+ * A node's connections to one server, shared by all its stores. It reconnects on demand. If the server turns out to be
+ * sharded, each store gets its own pool, which follows the store from shard to shard.
+ */
 export class ServerPool {
   readonly driver: Driver
-  readonly outage: OutageLog
+  /** The driver's address, followed by the shard if there is one. */
+  address: string
   /** Why the last request failed, or undefined if it succeeded. */
   failure: TsunagiError | undefined
   readonly #clock: Clock
   readonly #logger: Logger
   readonly #conditions: Conditions
-  readonly #siblings: Set<ServerPool>
+  readonly #server: Server
+  /** See `ConnectContext.store`. */
+  readonly #store: string | undefined
   /** The sessions of the open stores, by ID. */
   readonly #sessions = new Map<number, Member>()
-  readonly #logThrottle = new LogThrottle()
+  #outage: OutageLog
   #attempt: Attempt | undefined
   #lastConnection: ServerConnection | undefined
   #primary: string | undefined
 
-  private constructor(driver: Driver, { clock, host, logger }: EngineContext, siblings: Set<ServerPool>) {
-    this.driver = driver
-    this.outage = new OutageLog(driver.address, clock, logger)
+  private constructor(server: Server, store: string | undefined) {
+    const { clock, host, logger } = server.context
+    this.driver = server.driver
+    this.address = server.driver.address
     this.#clock = clock
     this.#logger = logger
     this.#conditions = host.conditions
-    this.#siblings = siblings
+    this.#server = server
+    this.#store = store
+    this.#outage = this.#findOutageLog()
   }
 
   /** Returns the node's pool for a driver. The session must {@link ServerPool.release} it. */
   static acquire(driver: Driver, context: EngineContext, sessionId: number, member: Member): ServerPool {
-    const open = getOrAdd(pools, context.host, () => new Set<ServerPool>())
-    const pool = [...open].find((it) => isSameServer(it.driver, driver)) ?? new ServerPool(driver, context, open)
-    open.add(pool)
+    const { clock, host, logger } = context
+    const open = getOrAdd(servers, host, () => new Set<Server>())
+    const server = [...open].find((it) => isSameServer(it.driver, driver)) ?? {
+      driver,
+      context: { clock, host, logger },
+      pools: new Set(),
+      logThrottle: new LogThrottle(),
+      isSharded: false,
+    }
+    open.add(server)
+    return ServerPool.#join(server, sessionId, member)
+  }
+
+  static #join(server: Server, sessionId: number, member: Member): ServerPool {
+    const store = server.isSharded ? member.store : undefined
+    const pool = [...server.pools].find((it) => it.#store === store) ?? new ServerPool(server, store)
+    server.pools.add(pool)
     pool.#sessions.set(sessionId, member)
     return pool
+  }
+
+  /** The log that all pools on this shard share. An outage stays in the log where it began, even if a failover ends it. */
+  get outage(): OutageLog {
+    if (this.#outage.server !== this.address && !this.#outage.isOngoing) this.#outage = this.#findOutageLog()
+    return this.#outage
   }
 
   /** The current connection, or undefined while there is none. */
@@ -109,7 +151,10 @@ export class ServerPool {
     this.#sessions.delete(sessionId)
     this.outage.forgetStore(sessionId)
     if (this.#sessions.size > 0) return
-    this.#siblings.delete(this)
+    const { context, pools } = this.#server
+    this.outage.forgetPool(this)
+    pools.delete(this)
+    if (pools.size === 0) servers.get(context.host)?.delete(this.#server)
     this.#drop(this.#attempt, new Error('the store is closed'))
   }
 
@@ -135,7 +180,7 @@ export class ServerPool {
       const succeed = (result: T): void => {
         if (!attempt.requests.delete(request)) return
         this.failure = undefined
-        this.outage.answered()
+        this.outage.answered(this)
         resolve(result)
       }
       const fail = (error: unknown): void => {
@@ -146,7 +191,7 @@ export class ServerPool {
         const failure = isCollateral ? 'lost' : this.#classify(error, isConnected ? step : 'other')
         const reported = this.#toError(error, failure)
         this.failure = reported
-        if (!isConnected && failure === 'lost' && this.#sessions.size > 0) this.outage.begin(reported)
+        if (!isConnected && failure === 'lost' && this.#sessions.size > 0) this.outage.connectFailed(this, reported)
         if (failure === 'lost' || !isConnected) this.#drop(attempt, error)
         else if (failure === 'busy') attempt.waits.noteBusy()
         reject(reported)
@@ -180,7 +225,7 @@ export class ServerPool {
   }
 
   logOnce(level: 'warn' | 'error', message: string): void {
-    if (!this.#logThrottle.once(message)) return
+    if (!this.#server.logThrottle.once(message)) return
     this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
   }
 
@@ -202,6 +247,11 @@ export class ServerPool {
       clock: this.#clock,
       signal: closer.signal,
       previous: this.#lastConnection,
+      store: this.#store,
+      separateStores: () => this.#separateStores(),
+      shard: (address) => {
+        this.address = `${this.driver.address} (shard ${address})`
+      },
       wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
       delayed: (reason) => {
@@ -217,7 +267,7 @@ export class ServerPool {
       warn: (message) => this.logOnce('warn', message),
       error: (message) => this.logOnce('error', message),
       hazard: (hazard) => this.#reportHazard(hazard, closer.signal),
-      clearHazard: (kind) => this.#conditions.clear(kind, this.driver.address),
+      clearHazard: (kind) => this.#conditions.clear(kind, this.address),
       explainWaits: (explain) => {
         waits.explain = explain
       },
@@ -232,6 +282,19 @@ export class ServerPool {
     })
     const attempt: Attempt = { closer, connecting, requests: new Set(), waits }
     return attempt
+  }
+
+  #separateStores(): void {
+    this.#server.isSharded = true
+    for (const [sessionId, member] of this.#sessions) {
+      member.moved(ServerPool.#join(this.#server, sessionId, member))
+      this.release(sessionId)
+    }
+  }
+
+  #findOutageLog(): OutageLog {
+    const logs = Array.from(this.#server.pools, (pool) => pool.#outage)
+    return logs.find(({ server }) => server === this.address) ?? new OutageLog(this.address, this.#clock, this.#logger)
   }
 
   #drop(attempt: Attempt | undefined, reason: unknown): void {
@@ -259,10 +322,13 @@ export class ServerPool {
   #reportHazard({ kind, message, advice }: Hazard, connected: AbortSignal): void {
     if (connected.aborted) return
     this.logOnce('error', `${message}. ${advice}`)
-    const subject = this.driver.address
+    const subject = this.address
     const timing = { after: 0, ttl: Number.POSITIVE_INFINITY }
     this.#conditions.report({ kind, subject, message: `${subject}: ${message}`, advice, ...timing })
-    addAbortCallback(connected, () => this.#conditions.clear(kind, subject))
+    addAbortCallback(connected, () => {
+      const isInUse = [...this.#server.pools].some((pool) => pool.address === subject && pool.connection !== undefined)
+      if (!isInUse) this.#conditions.clear(kind, subject)
+    })
   }
 
   #classify(error: unknown, step: RequestStep): Failure {
@@ -271,7 +337,7 @@ export class ServerPool {
 
   /** The error has no `cause`, because client libraries attach commands and their arguments, including passwords. */
   #toError(error: unknown, failure: Failure): TsunagiError {
-    const { address } = this.driver
+    const { address } = this
     const reason = redactUrlsIn(errorMessage(error) || String((error as NodeJS.ErrnoException).code))
     if (failure === 'refused') return new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
     if (failure === 'interrupted') return new TsunagiError('ERR_TIMEOUT', `${address} failed in a write: ${reason}`)

@@ -57,7 +57,8 @@ export interface SessionListener {
  */
 export class Session implements SessionLease {
   readonly context: EngineContext
-  readonly pool: ServerPool
+  /** Replaced if the server turns out to be sharded. */
+  pool: ServerPool
   readonly subscriptions = new Subscriptions()
   readonly pauses: PauseDetector
   /** Replaced when the server creates the session. Until the first heartbeat, `joined` is 0. */
@@ -100,6 +101,10 @@ export class Session implements SessionLease {
     this.#listener = listener
     this.pauses = new PauseDetector(context.options.lease)
     this.pool = ServerPool.acquire(driver, context, this.ref.id, {
+      store,
+      moved: (pool) => {
+        this.pool = pool
+      },
       wake: () => listener.wake(),
       failedOver: () => this.#endLease(),
       joinHeartbeat: (intervalMs) => {
@@ -230,11 +235,13 @@ export class Session implements SessionLease {
 
   async #heartbeat(): Promise<void> {
     const { clock, options } = this.context
+    const { pool } = this
     this.#isRenewing = true
     try {
       do await this.#sendHeartbeat()
       while ((this.ref.joined === 0 || this.state?.isDeferred) && !this.signal.aborted)
     } catch (error) {
+      if (pool !== this.pool) return await this.#heartbeat()
       this.#dueAt = clock.now() + options.heartbeat / (isRefusal(error) ? 1 : 4)
       if (!this.signal.aborted) this.#listener.changed(error)
       throw error

@@ -32,6 +32,7 @@ describeTools('Redis: rewinds', ['redis-server'], () => {
     ['a reload that closes no connection', 'saved', saveForReload],
     ['a flush', undefined, async (server) => () => server.command('flushall')],
     ['the deletion of the values', undefined, async (server) => () => server.command('del', 'tsunagi:{shop}:entries')],
+    ['the deletion of the index', undefined, async (server) => () => server.command('del', 'tsunagi:{shop}:keys')],
   ])('reloads, ends watches and locks, and raises fencing tokens after %s', async ([, value, prepare]) => {
     await using server = await RedisServer.start({ settings })
     await using nodes = await readyStores([redis(server.url), redis(server.url)], OPTIONS)

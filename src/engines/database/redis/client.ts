@@ -1,5 +1,6 @@
 import { createConnection, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
+import type { Clock } from '../../../base/clock.ts'
 import { loadOptional } from '../../../base/optional-package.ts'
 import { rejectEscapedPem, withSeparatePemBlocks } from '../../../base/pem.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
@@ -25,6 +26,7 @@ export interface Client {
   callBuffer(command: string, args: Argument[]): Promise<unknown>
   sendCommand(command: { isTraced?: boolean }, stream?: unknown): unknown
   subscribe(...channels: string[]): Promise<unknown>
+  ssubscribe(...channels: string[]): Promise<unknown>
 }
 
 export interface RedisAddress {
@@ -35,6 +37,8 @@ export interface RedisAddress {
 /** The ioredis options. Only those that the driver interprets are listed. */
 export interface RedisClientOptions extends Partial<RedisAddress> {
   readonly path?: string
+  readonly db?: number | string
+  readonly keyPrefix?: string
   readonly family?: number | undefined
   readonly tls?: ConnectionOptions | undefined
   readonly name?: string
@@ -75,7 +79,11 @@ class RedisConnector {
 }
 
 /** Opens one connection, which lasts until the signal aborts. It never reconnects. */
-export async function connect(options: RedisClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
+export async function connect(
+  options: RedisClientOptions,
+  { signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+  onClose: () => void,
+): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
   signal.throwIfAborted()
   rejectEscapedPem({ ...options.tls })
@@ -110,6 +118,12 @@ function skipTracing(client: Client): void {
     command.isTraced = true
     return send(command, stream)
   }
+}
+
+/** Translates an address that a Sentinel or a cluster has announced. */
+export function applyNatMap(address: RedisAddress, { natMap }: RedisClientOptions): RedisAddress {
+  const announced = `${address.host}:${address.port}`
+  return (typeof natMap === 'function' ? natMap(announced) : natMap?.[announced]) ?? address
 }
 
 const printMask = (): string => '?'

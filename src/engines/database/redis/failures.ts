@@ -2,18 +2,27 @@ import type { Failure, RequestStep } from '../driver.ts'
 import { isErrorReply } from './client.ts'
 
 /** The error replies that a new connection or a later attempt can overcome. */
-const TRANSIENT = /^(LOADING|BUSY|READONLY|MASTERDOWN|NOREPLICAS|TRYAGAIN|NOSCRIPT|ERR max number of clients)/
+const TRANSIENT =
+  /^(LOADING|BUSY|READONLY|MASTERDOWN|NOREPLICAS|TRYAGAIN|NOSCRIPT|MOVED|CLUSTERDOWN|ERR max number of clients)/
+/** The store's slot is on its way to another shard. `MOVED` follows once all its keys have arrived. */
+const MIGRATING = /^(ASK |TRYAGAIN Multiple keys)/
 /** The replies with which a server, or a provider that enforces a quota, rejects a script before running it. */
 const REJECTED =
-  /^(NOPERM|NOAUTH|WRONGPASS|OOM|MISCONF|CROSSSLOT|MOVED|ASK|ERR (unknown command|Protocol error|max .*(limit|size) exceeded|DB capacity quota))/
+  /^(NOPERM|NOAUTH|WRONGPASS|OOM|MISCONF|CROSSSLOT|ERR (unknown command|Protocol error|max .*(limit|size) exceeded|DB capacity quota))/
 /** Redis appends the position to an error that a script has raised. */
 const RAISED_IN_SCRIPT = /user_script:\d+|\bscript: /
+
+/** Whether a cluster has turned a request away because its slot is migrating. */
+export function isMigrating(error: Error): boolean {
+  return MIGRATING.test(error.message)
+}
 
 /** See `Driver.classify`. */
 export function classifyError(error: unknown, step: RequestStep): Failure {
   if (!isErrorReply(error)) return 'lost'
   // Redis does not roll a script back, and the script has not recorded its results.
   if (step === 'commit' && RAISED_IN_SCRIPT.test(error.message)) return 'interrupted'
+  if (isMigrating(error)) return 'busy'
   if (TRANSIENT.test(error.message)) return 'lost'
   // Any other reply can come from a proxy that has lost the server after forwarding the commit.
   return step !== 'commit' || REJECTED.test(error.message) ? 'refused' : 'lost'

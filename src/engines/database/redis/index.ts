@@ -3,6 +3,7 @@ import { isAmbiguousUrl, redactConnectError, redactUrl } from '../../../base/red
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
+import { ClusterMap } from './cluster.ts'
 import { classifyError } from './failures.ts'
 import { RedisConnection } from './redis-connection.ts'
 import { checkUrl } from './url.ts'
@@ -22,10 +23,10 @@ const MAX_GROUP_STEPS = 500
 
 /**
  * A store engine that keeps its values in Redis 7 or later, or in Valkey. It needs the `ioredis` package. All stores of
- * a node share two connections.
+ * a node share two connections, except on a Redis Cluster, where each store has two.
  *
- * @param url a `redis://` or `rediss://` URL. It may be `undefined` only so that an environment variable can be passed
- *   as it is
+ * @param url a `redis://` or `rediss://` URL, which can name any server of a cluster. It may be `undefined` only so that
+ *   an environment variable can be passed as it is
  * @throws OptionError
  * @example
  * const store = node.store({ engine: redis(process.env.REDIS_URL), keep: 'none' })
@@ -34,6 +35,7 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
   const address = serverAddress(url, ['redis', 'rediss'])
   checkUrl(url as string)
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
+  const cluster = new ClusterMap()
 
   return serverEngine(
     {
@@ -42,7 +44,7 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
       settings,
       maxGroupSteps: MAX_GROUP_STEPS,
       connect: (context) =>
-        RedisConnection.open(settings, context).catch((error: Error) => {
+        RedisConnection.open(settings, cluster, context).catch((error: Error) => {
           throw 'syscall' in error && isAmbiguousUrl(settings.url) ? redactConnectError(error) : error
         }),
       classify: classifyError,

@@ -5,6 +5,9 @@ import { NODE_PREFIX, PAGE_BYTES, PAGE_ROWS, REFUSED, SESSION_RETENTION_MS, SHAR
 /** Takes the place of `Op.begin` in a command that a full server must skip. */
 export const BEGIN_SKIPPED = 's'
 
+/** Ends the name of a channel on a cluster, where a plain `PUBLISH` would be sent to every server. */
+export const SHARDED_SUFFIX = ':sharded'
+
 const luaString = (text: string): string => `'${text.replaceAll('\0', '\\000')}'`
 
 /** Compares a stored session with the last heartbeat and the cursor of its node. */
@@ -60,7 +63,7 @@ local function notify()
   if ordinal == 0 then return end
   for _, id in ipairs(redis.call('HKEYS', sessions)) do
     local channel = id ~= session and (wakesAll or woken[id]) and redis.call('HGET', meta, 'channel:' .. id)
-    if channel then redis.pcall('PUBLISH', channel, id) end
+    if channel then redis.pcall(string.find(channel, '${SHARDED_SUFFIX}$') and 'SPUBLISH' or 'PUBLISH', channel, id) end
   end
 end
 
@@ -175,9 +178,10 @@ if own.serial >= request.serial then return 'TRYAGAIN the heartbeat was overtake
 if stored and request.joined > 0 then
   local lastCommit = tonumber(string.match(redis.call('HGET', meta, 'commit:' .. session) or '0', '^%d+'))
   if lastCommit < request.commit or isBehind(own, request.heartbeat, request.cursor) then return 0 end
-  -- A script that deletes keys by pattern can remove the values and leave the sessions.
+  -- A deletion by pattern, or a failover during a slot migration, can remove the values or their index and leave the sessions.
   local node = ${luaString(NODE_PREFIX)} .. session
-  if not read(node) and redis.call('SISMEMBER', meta .. ':owned:' .. session, node) == 1 then return 0 end
+  local isIntact = read(node) and redis.call('ZSCORE', index, node)
+  if not isIntact and redis.call('SISMEMBER', meta .. ':owned:' .. session, node) == 1 then return 0 end
 end
 
 local prefixes = #ARGV > 2 and cmsgpack.pack({ unpack(ARGV, 3) })
@@ -227,15 +231,27 @@ notify()
 local last = redis.call('ZRANGE', log, -1, -1, 'WITHSCORES')[2] or 0
 return { redis.call('HGET', meta, 'id'), decimal(own.joined), decimal(own.subscribed), decimal(now), #expired, last }`
 
-/** Runs one heartbeat for each of `KEYS`. The arguments of each are preceded by their number. */
+/** Runs one heartbeat for each list of arguments, which is preceded by its length. `KEYS` has the stores in that order. */
 const HEARTBEATS = `#!lua flags=allow-oom
 local function heartbeat(KEYS, ARGV) ${HEARTBEAT_BODY}
 end
 
+-- Some hosted servers restrict scripts, and their errors do not say what they have rejected.
+local function findRestriction(key)
+  local reply = redis.pcall('TIME')
+  if reply.err then return 'it does not let scripts call TIME: ' .. reply.err end
+  reply = redis.pcall('EXISTS', key .. ':entries')
+  if type(reply) == 'table' then
+    return 'it does not let scripts use undeclared keys, such as ' .. key .. ':entries: ' .. reply.err
+  end
+end
+
 local replies, offset = {}, 1
 for i, key in ipairs(KEYS) do
+  if offset > #ARGV then break end
   local last = offset + tonumber(ARGV[offset])
-  local _, reply = pcall(heartbeat, { key }, { unpack(ARGV, offset + 1, last) })
+  local isDone, reply = pcall(heartbeat, { key }, { unpack(ARGV, offset + 1, last) })
+  if not isDone then reply = findRestriction(key) or reply end
   replies[i], offset = type(reply) == 'table' and reply.err or reply, last + 1
 end
 return replies`

@@ -1,7 +1,7 @@
 import { errorMessage } from '../../../base/errors.ts'
 import { addAbortCallback, deferred, pause, removeAbortCallback } from '../../../base/wait.ts'
 import { type ConnectContext, refusal } from '../driver.ts'
-import { connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
+import { applyNatMap, connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
 
 /** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
 const ANNOUNCEMENTS = ['+promoted-slave', '+switch-master']
@@ -23,7 +23,7 @@ interface Primary extends RedisAddress {
  */
 export async function followPrimary(options: RedisClientOptions, context: ConnectContext): Promise<RedisClientOptions> {
   const { clock, signal } = context
-  const { name, sentinels = [], natMap } = options
+  const { name, sentinels = [] } = options
   if (!name || sentinels.length === 0) throw refusal('Sentinel needs `client.name` and a list of `client.sentinels`')
 
   let newest: Primary = { host: '', port: 0, epoch: -1 }
@@ -53,7 +53,7 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
 
   chosen = `${newest.host}:${newest.port}`
   context.primary(chosen)
-  const { host, port } = (typeof natMap === 'function' ? natMap(chosen) : natMap?.[chosen]) ?? newest
+  const { host, port } = applyNatMap(newest, options)
   return { ...options, host, port, tls: options.enableTLSForSentinelMode === false ? undefined : options.tls }
 }
 
@@ -68,7 +68,7 @@ function followSentinel(
 
   const askAndWait = async (round: AbortSignal): Promise<void> => {
     const news = deferred()
-    const open = () => connect(options, round, news.resolve)
+    const open = () => connect(options, { clock, signal: round }, news.resolve)
     const [client, subscriber] = await Promise.all([open(), open()])
     // Subscribing first leaves no gap after the answer. A user who may not subscribe polls instead.
     subscriber.on('message', () => news.resolve())

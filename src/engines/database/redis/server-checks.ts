@@ -16,7 +16,10 @@ export async function checkServer(client: Client, context: ConnectContext): Prom
   const info = await readInfo(client)
   if (Number.parseInt(info('redis_version'), 10) < 7)
     throw refusal(`it runs Redis ${info('redis_version')}, not 7 or later`)
-  if (info('cluster_enabled') === '1') throw refusal('Redis Cluster is not supported')
+  if (info('cluster_enabled') === '1' && context.store === undefined) {
+    context.separateStores()
+    throw new Error('it is a Redis Cluster')
+  }
   if (info('sentinel_masters') !== '') throw refusal('it is a Sentinel: list it in `client.sentinels` of redis()')
   // During a failover, the address may briefly lead to a replica.
   if (info('role') === 'slave') throw new Error('it is a replica')
