@@ -14,11 +14,11 @@ export type PasswordFunction = () => string | Promise<string>
 /** Follows a server's reason for refusing a login. */
 export const REFUSED_LOGIN_ADVICE = 'If the password rotates or expires, see docs/operate/passwords.md'
 
-/** Half of the time that an engine allows for connecting, so that the error names the function and not the server. */
-const PASSWORD_TIMEOUT_MS = 5000
+/** Shorter than the timeouts of a topology and an engine, so that the error names the function and not the server. */
+const PASSWORD_TIMEOUT_MS = 4000
 
-/** An error whose message was written here, and is therefore safe to show. */
-class PasswordError extends Error {}
+/** No password could be obtained. The message was written here, and is therefore safe to show. */
+export class PasswordError extends Error {}
 
 /** Validates a `password` option. The error never contains the value, which is probably a password. */
 export const passwordFunction: Check<PasswordFunction> = (value, option) => {

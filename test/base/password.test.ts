@@ -43,11 +43,11 @@ describe('a password function', () => {
     expect(await failure(read(() => value as string))).toContain(`but returned ${got}`)
   })
 
-  it('has 5 seconds', async () => {
+  it('has 4 seconds', async () => {
     const clock = new FakeClock()
     const failing = failure(readPassword(hang, { clock }))
-    clock.advance(5000)
-    expect(await failing).toBe('the password function did not return within 5000 ms')
+    clock.advance(4000)
+    expect(await failing).toBe('the password function did not return within 4000 ms')
   })
 
   it('is abandoned when the signal aborts', async () => {

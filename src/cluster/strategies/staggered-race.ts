@@ -2,15 +2,23 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { abortable } from '../../base/wait.ts'
 
+interface RaceOptions {
+  readonly headStart: number
+  readonly clock: Clock
+  readonly signal: AbortSignal
+  /** Whether the other tasks would fail with this error too, so that it ends the race. */
+  readonly isFatal?: (error: unknown) => boolean
+}
+
 /**
  * Starts one task per item, in order. Each task starts as soon as the previous one has failed or has run for
  * `headStart` ms. Resolves with the first successful result and aborts all other tasks.
  *
- * @throws AggregateError when all tasks have failed; or the signal's reason
+ * @throws AggregateError when all tasks have failed; a fatal error; or the signal's reason
  */
 export async function staggeredRace<I, T>(
   items: readonly I[],
-  { headStart, clock, signal }: { readonly headStart: number; readonly clock: Clock; readonly signal: AbortSignal },
+  { headStart, clock, signal, isFatal }: RaceOptions,
   start: (item: I, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
   const tasks: AbortController[] = []
@@ -37,6 +45,7 @@ export async function staggeredRace<I, T>(
           resolve(result)
         },
         (error: unknown) => {
+          if (isFatal?.(error)) return reject(error)
           errors[i] = error
           failed++
           next()

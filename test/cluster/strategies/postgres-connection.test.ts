@@ -7,7 +7,7 @@ import { readDatabase } from '../../../src/cluster/strategies/postgres-database.
 const folder = mkdtempSync(join(tmpdir(), 'tsunagi-connection-'))
 afterAll(() => rmSync(folder, { recursive: true }))
 
-function file(name: string, text: string, mode = 0o600): string {
+function file(name: string, text: string | Buffer, mode = 0o600): string {
   const path = join(folder, name)
   writeFileSync(path, text, { mode })
   return path
@@ -170,6 +170,16 @@ describe('the postgres connection option', () => {
     const open = file('open', '*:*:*:*:rest', 0o644)
     const careless = await readDatabase('postgres://u@a', { PGPASSFILE: open })
     expect(careless).toMatchObject({ hosts: [{ host: 'a', port: 5432 }], ignored: [expect.stringContaining(open)] })
+  })
+
+  it.each([
+    ['CRLF', Buffer.from('*:*:*:u:pä ss\r\n')],
+    ['a byte order mark', Buffer.from('\ufeff*:*:*:u:pä ss')],
+    ['UTF-16', Buffer.from('\ufeff*:*:*:u:pä ss\r\n', 'utf16le')],
+    ['a comment in Latin-1', Buffer.concat([Buffer.from('# ä\n', 'latin1'), Buffer.from('*:*:*:u:pä ss')])],
+  ])('reads a password file with %s', async (name, content) => {
+    const { hosts } = await readDatabase('postgres://u@h', { PGPASSFILE: file(name, content) })
+    expect(await hosts[0]?.password?.()).toBe('pä ss')
   })
 
   it.each([

@@ -20,7 +20,7 @@ export interface PostgresStoreOptions {
   readonly schema?: string
   /**
    * Returns the current password or token, and is called for each new connection. It replaces any other password. If it
-   * throws, or takes more than 5 seconds, the node logs a warning and tries again. Stores share connections only if
+   * throws, or takes more than 4 seconds, the node logs a warning and tries again. Stores share connections only if
    * their engines have the same function. See `docs/operate/passwords.md`.
    */
   readonly password?: () => string | Promise<string>
