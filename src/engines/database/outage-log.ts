@@ -8,8 +8,6 @@ export class OutageLog {
   readonly #logger: Logger
   /** The sessions of the stores that have not recovered yet. */
   readonly #failed = new Set<number>()
-  /** The pools that have failed to connect. On a sharded server, each store has its own. */
-  readonly #disconnected = new Set<object>()
   #outage: { readonly since: number; hasEndedLeases: boolean } | undefined
 
   constructor(server: string, clock: Clock, logger: Logger) {
@@ -22,14 +20,12 @@ export class OutageLog {
     return this.#outage !== undefined
   }
 
-  connectFailed(pool: object, error: Error): void {
-    this.#begin(error)
-    this.#disconnected.add(pool)
-  }
-
-  /** A pool has closed. */
-  forgetPool(pool: object): void {
-    this.#disconnected.delete(pool)
+  /** An attempt to connect has failed. */
+  begin(error: Error): void {
+    if (this.#outage !== undefined) return
+    this.#outage = { since: this.#clock.now(), hasEndedLeases: false }
+    const effect = 'Calls wait until their timeout, and locks are lost if this outlasts the lease'
+    this.#logger.warn({ server: this.server, err: error }, `${error.message}. ${effect}`)
   }
 
   leaseLapsed(): void {
@@ -38,7 +34,7 @@ export class OutageLog {
 
   /** A store has no valid lease because of `error`. */
   storeFailed(sessionId: number, error: Error): void {
-    this.#begin(error)
+    this.begin(error)
     this.#failed.add(sessionId)
   }
 
@@ -48,10 +44,8 @@ export class OutageLog {
   }
 
   /** The server has answered a request. The line is a warning, because the default logger prints nothing less. */
-  answered(pool: object): void {
-    if (this.#outage === undefined) return
-    this.#disconnected.delete(pool)
-    if (this.#failed.size > 0 || this.#disconnected.size > 0) return
+  answered(): void {
+    if (this.#outage === undefined || this.#failed.size > 0) return
     const { since, hasEndedLeases } = this.#outage
     this.#outage = undefined
 
@@ -60,12 +54,5 @@ export class OutageLog {
       ? '. This node has lost its locks, so its singletons, services and actors restart'
       : ''
     this.#logger.warn({ server: this.server }, `${this.server} is available again after ${seconds} s${effect}`)
-  }
-
-  #begin(error: Error): void {
-    if (this.#outage !== undefined) return
-    this.#outage = { since: this.#clock.now(), hasEndedLeases: false }
-    const effect = 'Calls wait until their timeout, and locks are lost if this outlasts the lease'
-    this.#logger.warn({ server: this.server, err: error }, `${error.message}. ${effect}`)
   }
 }

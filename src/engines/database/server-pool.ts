@@ -152,7 +152,6 @@ export class ServerPool {
     this.outage.forgetStore(sessionId)
     if (this.#sessions.size > 0) return
     const { context, pools } = this.#server
-    this.outage.forgetPool(this)
     pools.delete(this)
     if (pools.size === 0) servers.get(context.host)?.delete(this.#server)
     this.#drop(this.#attempt, new Error('the store is closed'))
@@ -180,7 +179,7 @@ export class ServerPool {
       const succeed = (result: T): void => {
         if (!attempt.requests.delete(request)) return
         this.failure = undefined
-        this.outage.answered(this)
+        if (this.outage.isOngoing && !this.#isShardReconnecting()) this.outage.answered()
         resolve(result)
       }
       const fail = (error: unknown): void => {
@@ -191,7 +190,7 @@ export class ServerPool {
         const failure = isCollateral ? 'lost' : this.#classify(error, isConnected ? step : 'other')
         const reported = this.#toError(error, failure)
         this.failure = reported
-        if (!isConnected && failure === 'lost' && this.#sessions.size > 0) this.outage.connectFailed(this, reported)
+        if (!isConnected && failure === 'lost' && this.#sessions.size > 0) this.outage.begin(reported)
         if (failure === 'lost' || !isConnected) this.#drop(attempt, error)
         else if (failure === 'busy') attempt.waits.noteBusy()
         reject(reported)
@@ -290,6 +289,12 @@ export class ServerPool {
       member.moved(ServerPool.#join(this.#server, sessionId, member))
       this.release(sessionId)
     }
+  }
+
+  /** The stores of a shard reconnect one by one, and its outage ends with the last of them. */
+  #isShardReconnecting(): boolean {
+    const isReconnecting = (pool: ServerPool): boolean => pool.connection === undefined && !isRefusal(pool.failure)
+    return [...this.#server.pools].some((pool) => pool.#outage === this.#outage && isReconnecting(pool))
   }
 
   #findOutageLog(): OutageLog {
