@@ -2,6 +2,7 @@ import { createConnection, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import type { Clock } from '../../../base/clock.ts'
 import { loadOptional } from '../../../base/optional-package.ts'
+import { type PasswordFunction, readPassword } from '../../../base/password.ts'
 import { rejectEscapedPem, withSeparatePemBlocks } from '../../../base/pem.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
 
@@ -41,10 +42,11 @@ export interface RedisClientOptions extends Partial<RedisAddress> {
   readonly keyPrefix?: string
   readonly family?: number | undefined
   readonly tls?: ConnectionOptions | undefined
+  readonly password?: string | PasswordFunction | undefined
   readonly name?: string
   readonly sentinels?: readonly Partial<RedisAddress>[]
   readonly sentinelUsername?: string
-  readonly sentinelPassword?: string
+  readonly sentinelPassword?: string | PasswordFunction
   readonly sentinelTLS?: ConnectionOptions
   readonly enableTLSForSentinelMode?: boolean
   readonly natMap?: Readonly<Record<string, RedisAddress>> | ((address: string) => RedisAddress | null)
@@ -81,15 +83,19 @@ class RedisConnector {
 /** Opens one connection, which lasts until the signal aborts. It never reconnects. */
 export async function connect(
   options: RedisClientOptions,
-  { signal }: { readonly clock: Clock; readonly signal: AbortSignal },
+  { clock, signal }: { readonly clock: Clock; readonly signal: AbortSignal },
   onClose: () => void,
 ): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
+  const login = typeof options.password === 'function' && {
+    password: await readPassword(options.password, { clock, signal }),
+  }
   signal.throwIfAborted()
   rejectEscapedPem({ ...options.tls })
   const client = new (Redis as unknown as new (options: object) => Client)({
     Connector: RedisConnector,
     ...options,
+    ...login,
     ...FIXED_OPTIONS,
   })
   addAbortCallback(signal, () => client.disconnect())

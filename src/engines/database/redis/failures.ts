@@ -1,3 +1,4 @@
+import { REFUSED_LOGIN_ADVICE } from '../../../base/password.ts'
 import type { Failure, RequestStep } from '../driver.ts'
 import { isErrorReply } from './client.ts'
 
@@ -11,6 +12,15 @@ const REJECTED =
   /^(NOPERM|NOAUTH|WRONGPASS|OOM|MISCONF|CROSSSLOT|ERR (unknown command|Protocol error|max .*(limit|size) exceeded|DB capacity quota))/
 /** Redis appends the position to an error that a script has raised. */
 const RAISED_IN_SCRIPT = /user_script:\d+|\bscript: /
+
+/** Adds advice to a refused login. A server that lacks `AUTH` or `HELLO` quotes their arguments, which are removed. */
+export function describeLoginError(error: Error): Error {
+  const message = error.message.replace(/, with args beginning with.*/s, '')
+  const isRefused = /\b(WRONGPASS|NOAUTH)\b/.test(message)
+  if (isRefused) error.message = `${message.replace(/\.$/, '')}. ${REFUSED_LOGIN_ADVICE}`
+  else if (message !== error.message) error.message = message
+  return error
+}
 
 /** Whether a cluster has turned a request away because its slot is migrating. */
 export function isMigrating(error: Error): boolean {

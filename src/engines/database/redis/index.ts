@@ -1,10 +1,11 @@
 import { type Check, plainObject, resolveOptions, string } from '../../../base/options.ts'
+import { passwordFunction } from '../../../base/password.ts'
 import { isAmbiguousUrl, redactConnectError, redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
 import { ClusterMap } from './cluster.ts'
-import { classifyError } from './failures.ts'
+import { classifyError, describeLoginError } from './failures.ts'
 import { RedisConnection } from './redis-connection.ts'
 import { checkUrl } from './url.ts'
 
@@ -12,12 +13,20 @@ import { checkUrl } from './url.ts'
 export interface RedisStoreOptions {
   /** The prefix of all keys and channels, so that several clusters can share a server. Default `tsunagi:`. */
   readonly prefix?: string
-  /** Options for ioredis, such as `tls`, or `sentinels` and `name`. Its options for reconnecting and retrying are ignored. */
+  /**
+   * Options for ioredis, such as `tls`, or `sentinels` and `name`. Its options for reconnecting and retrying are ignored.
+   * `sentinelPassword` can also be a function, like `password`.
+   */
   readonly client?: object
+  /**
+   * Returns the current password or token. It is called for each new connection, and replaces the URL's password and
+   * `?password_file=`. If it throws or hangs, the node logs that without the error's message, and tries again.
+   */
+  readonly password?: () => string | Promise<string>
 }
 
 const clientOptions: Check<object> = (value, option) => plainObject(value, option, 'an object of ioredis options')
-const RULES = { prefix: [string, 'tsunagi:'], client: [clientOptions, {}] } as const
+const RULES = { prefix: [string, 'tsunagi:'], client: [clientOptions, {}], password: [passwordFunction] } as const
 
 const MAX_GROUP_STEPS = 500
 
@@ -45,7 +54,9 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
       maxGroupSteps: MAX_GROUP_STEPS,
       connect: (context) =>
         RedisConnection.open(settings, cluster, context).catch((error: Error) => {
-          throw 'syscall' in error && isAmbiguousUrl(settings.url) ? redactConnectError(error) : error
+          throw 'syscall' in error && isAmbiguousUrl(settings.url)
+            ? redactConnectError(error)
+            : describeLoginError(error)
         }),
       classify: classifyError,
     },

@@ -1,4 +1,5 @@
 import { errorMessage, OptionError } from '../../../base/errors.ts'
+import { passwordFromFile } from '../../../base/password.ts'
 import { readSecretFile } from '../../../base/secret-file.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { RedisClientOptions } from './client.ts'
@@ -62,6 +63,7 @@ export async function readUrl(
     }
   }
 
+  const passwordFile = searchParams.get('password_file')
   return {
     ...options,
     ...(hostname && { host: hostname.replace(/^\[|\]$/g, '') }),
@@ -69,6 +71,7 @@ export async function readUrl(
     ...(pathname.length > 1 && { db: pathname.slice(1) }),
     ...(username && { username: decodeURIComponent(username) }),
     ...(password && { password: decodeURIComponent(password) }),
+    ...(passwordFile !== null && { password: passwordFromFile(passwordFile, '?password_file=') }),
     tls: usesTls ? tls : undefined,
   }
 }
