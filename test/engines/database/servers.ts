@@ -8,16 +8,17 @@ import type { LockHandle, Store, StoreOptions } from '../../../src/store/index.t
 import { aborted } from '../../../src/store/locks/roles.ts'
 import { startCluster, type TestCluster } from '../../../src/testing/cluster.ts'
 import { missingForPostgres, PostgresServer } from '../../support/postgres-server.ts'
+import { RedisCluster } from '../../support/redis-cluster.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { describeSkipped, hasTool } from '../../support/tools.ts'
 
 export type TestServer = PostgresServer | RedisServer
 
 /** A kind of server, and how to use it as an engine. */
-export interface ServerKind {
+export interface ServerKind<Server = TestServer> {
   readonly name: string
   readonly missing: readonly string[]
-  start(): Promise<TestServer>
+  start(): Promise<Server>
   engine(url: string): EngineFactory
 }
 
@@ -28,11 +29,13 @@ export const POSTGRES: ServerKind = {
   engine: postgres,
 }
 
+const DURABLE_REDIS = { appendonly: 'yes', appendfsync: 'always' }
+
 function redisKind(name: string, program: 'redis-server' | 'valkey-server'): ServerKind {
   return {
     name,
     missing: hasTool(program) ? [] : [program],
-    start: () => RedisServer.start({ program, settings: { appendonly: 'yes', appendfsync: 'always' } }),
+    start: () => RedisServer.start({ program, settings: DURABLE_REDIS }),
     engine: redis,
   }
 }
@@ -40,10 +43,21 @@ function redisKind(name: string, program: 'redis-server' | 'valkey-server'): Ser
 export const REDIS = redisKind('Redis', 'redis-server')
 export const VALKEY = redisKind('Valkey', 'valkey-server')
 
+function clusterKind(name: string, program: 'redis-server' | 'valkey-server'): ServerKind<RedisCluster> {
+  return { ...redisKind(name, program), start: () => RedisCluster.start({ program, settings: DURABLE_REDIS }) }
+}
+
+export const REDIS_CLUSTER = clusterKind('Redis Cluster', 'redis-server')
+export const VALKEY_CLUSTER = clusterKind('Valkey Cluster', 'valkey-server')
+
 /** Describes a group of tests that share one server. The group is skipped if the server is not installed. */
-export function describeServer(kind: ServerKind, title: string, body: (server: () => TestServer) => void): void {
+export function describeServer<Server extends AsyncDisposable>(
+  kind: ServerKind<Server>,
+  title: string,
+  body: (server: () => Server) => void,
+): void {
   const group = (): void => {
-    let server: TestServer
+    let server: Server
     beforeAll(async () => {
       server = await kind.start()
     }, 120_000)
