@@ -12,6 +12,9 @@ type Fault = (cluster: Cluster, nodes: Nodes, random: Random) => Promise<unknown
 /** Long enough for a failover, but within the 8 s after which the default store treats a pause as a partition. */
 const MAX_PAUSE_MS = 7000
 
+/** The stores of `fixtures/node.ts`. */
+const STORES = ['busy', 'quiet', 'tsunagi_actor_store']
+
 const LOCK_TABLE = 'lock table tsunagi_entries'
 const LOCK_ROWS = 'select from tsunagi_entries where random() < 0.5 for update skip locked'
 const NO_TIMEOUT = 'set statement_timeout = 0'
@@ -94,6 +97,20 @@ const FAULTS = {
   },
   restoreServer: rewinding('backUp'),
   failOverServer: rewinding('replicate'),
+
+  async reshard({ server }) {
+    for (const store of STORES) await server?.shards?.reshard(store, async () => {})
+  },
+  /** Some migrations end before a lease expires, and some outlast it. */
+  async reshardSlowly({ server }, _nodes, random) {
+    await server?.shards?.reshard(random.pick(STORES), () => sleep(random.below(1200)))
+  },
+  async switchOver({ server }) {
+    for (const store of STORES) await server?.shards?.switchOver(store)
+  },
+  async killPrimary({ server }, _nodes, random) {
+    await server?.shards?.killPrimary(random.pick(STORES))
+  },
 
   lockTable: (cluster, _nodes, random) => holdLocks(cluster, LOCK_TABLE, random),
   lockRows: (cluster, _nodes, random) => holdLocks(cluster, LOCK_ROWS, random),

@@ -18,7 +18,7 @@ import { missingForNetworks } from '../support/network-namespaces.ts'
 import { missingForPostgres } from '../support/postgres-server.ts'
 import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
-import { describeSkipped, hasTool } from '../support/tools.ts'
+import { describeSkipped, describeTools, hasTool } from '../support/tools.ts'
 import { Cluster, libfaketime } from './cluster.ts'
 import { injectFaults } from './faults.ts'
 import { checkHistory } from './guarantees.ts'
@@ -47,27 +47,31 @@ function defineTests(): void {
     const faults = Number(process.env.TSUNAGI_HISTORY_FAULTS ?? setup.faults.length)
     const options = { concurrent: true, timeout: 300_000 + faults * 60_000 }
 
-    test(`${name} is ${setup.guarantee}`, options, async ({ expect, onTestFailed }) => {
-      const directory = mkdtempSync(join(tmpdir(), `tsunagi-history-${name}-`))
-      onTestFailed(() => void process.stdout.write(`${name}: the history of seed ${seed} is in ${directory}\n`))
-      await recordHistory(setup, faults, directory, new Random(seed + index))
+    const define = (): void => {
+      test(`${name} is ${setup.guarantee}`, options, async ({ expect, onTestFailed }) => {
+        const directory = mkdtempSync(join(tmpdir(), `tsunagi-history-${name}-`))
+        onTestFailed(() => void process.stdout.write(`${name}: the history of seed ${seed} is in ${directory}\n`))
+        await recordHistory(setup, faults, directory, new Random(seed + index))
 
-      const { violations, checked, staleKeys } = checkHistory(readHistory(directory), setup.guarantee)
-      const total = Object.values(checked).reduce((sum, count) => sum + count, 0)
-      process.stdout.write(`${name}: ${total} operations, ${faults} faults, ${violations.length} violations\n`)
-      expect(violations).toEqual([])
+        const { violations, checked, staleKeys } = checkHistory(readHistory(directory), setup.guarantee)
+        const total = Object.values(checked).reduce((sum, count) => sum + count, 0)
+        process.stdout.write(`${name}: ${total} operations, ${faults} faults, ${violations.length} violations\n`)
+        expect(violations).toEqual([])
 
-      // A history in which nothing succeeds has no violations either. Weaker setups count no register operations.
-      const isLinearizable = setup.guarantee === 'linearizable'
-      const idle = setup.workloads.filter((workload) => !checked[workload])
-      expect(idle, 'workloads without a checked operation').toEqual(isLinearizable ? [] : ['register'])
-      const hadStaleCopy = only === undefined && faults >= setup.faults.length && setup.faults.includes('longPause')
-      if (isLinearizable && setup.keep === undefined && hadStaleCopy) {
-        expect(staleKeys, 'keys whose local reads the checker rejects').toBeGreaterThan(0)
-      }
+        // A history in which nothing succeeds has no violations either. Weaker setups count no register operations.
+        const isLinearizable = setup.guarantee === 'linearizable'
+        const idle = setup.workloads.filter((workload) => !checked[workload])
+        expect(idle, 'workloads without a checked operation').toEqual(isLinearizable ? [] : ['register'])
+        const hadStaleCopy = only === undefined && faults >= setup.faults.length && setup.faults.includes('longPause')
+        if (isLinearizable && setup.keep === undefined && hadStaleCopy) {
+          expect(staleKeys, 'keys whose local reads the checker rejects').toBeGreaterThan(0)
+        }
 
-      if (!process.env.TSUNAGI_HISTORY_KEEP) rmSync(directory, { recursive: true })
-    })
+        if (!process.env.TSUNAGI_HISTORY_KEEP) rmSync(directory, { recursive: true })
+      })
+    }
+    if (setup.tool === undefined) define()
+    else describeTools('on a cluster', [setup.tool], define)
   }
 }
 

@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { NatsServer } from '../support/nats-server.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
+import { RedisCluster } from '../support/redis-cluster.ts'
 import { RedisServer } from '../support/redis-server.ts'
 
 const run = promisify(execFile)
@@ -20,10 +21,21 @@ export interface Server {
   readonly replicate?: Capture
   /** Runs SQL commands in one session of an operator. */
   readonly sql?: (...commands: string[]) => Promise<unknown>
+  readonly shards?: Shards
   stop(): Promise<void>
   kill(): Promise<void>
   resume(): Promise<void>
   remove(): Promise<void>
+}
+
+/** What can happen to the shard that has a store. None of it loses a write. */
+export interface Shards {
+  /** Moves the store to another shard key by key, and calls `pause` before each key. */
+  reshard(store: string, pause: () => Promise<unknown>): Promise<void>
+  /** Makes the primary and its replica swap roles. */
+  switchOver(store: string): Promise<void>
+  /** Kills the primary at a moment when its replica has every write, and lets the replica take over. */
+  killPrimary(store: string): Promise<void>
 }
 
 export type StartServer = (address: string, within: readonly string[]) => Promise<Server>
@@ -67,8 +79,7 @@ export const startPostgres: StartServer = async (address, within) => {
 }
 
 export const startRedis: StartServer = async (address, within) => {
-  const settings = { bind: address, 'protected-mode': 'no', appendonly: 'yes', appendfsync: 'always' }
-  let server = await RedisServer.start({ settings, within })
+  let server = await RedisServer.start({ settings: redisSettings(address), within })
   return {
     ...serverAt(address, () => server),
     backUp: () => server.backUp(),
@@ -83,6 +94,57 @@ export const startRedis: StartServer = async (address, within) => {
   }
 }
 
+/** Three primaries with a replica each. A replica takes over only when a fault lets it, so that every loss is recorded. */
+export function startRedisCluster(program: 'redis-server' | 'valkey-server'): StartServer {
+  return async (address, within) => {
+    const settings = { ...redisSettings(address), 'cluster-replica-no-failover': 'yes' }
+    const cluster = await RedisCluster.start({ program, settings, within })
+    const failAll = async (servers: readonly RedisServer[], how: 'kill' | 'stop'): Promise<void> => {
+      await Promise.all(servers.map((server) => cluster.fail(server, how)))
+    }
+    const replace = async (primary: RedisServer): Promise<void> => {
+      const replica = await cluster.replicaOf(primary)
+      await cluster.fail(primary)
+      await replica.command('config', 'set', 'cluster-replica-no-failover', 'no')
+      await replica.waitFor(/^master/, 'role')
+      await replica.command('config', 'set', 'cluster-replica-no-failover', 'yes')
+    }
+
+    return {
+      url: cluster.url,
+      stop: () => failAll(cluster.servers, 'stop'),
+      kill: async () => failAll(await cluster.primaries(), 'kill'),
+      resume: () => cluster.recover(),
+      remove: () => cluster[Symbol.asyncDispose](),
+      // A history's rewind covers all its keys, so every shard loses writes. An election needs two live primaries.
+      async replicate() {
+        const primaries = await cluster.primaries()
+        await Promise.all(primaries.map((primary) => cluster.detachReplica(primary)))
+        return async () => {
+          for (const primary of primaries) await replace(primary)
+          await cluster.recover()
+        }
+      },
+      shards: {
+        async reshard(store, pause) {
+          const migration = await cluster.beginMigration(store)
+          do await pause()
+          while (await migration.moveKey())
+          await migration.finish()
+        },
+        switchOver: async (store) => cluster.failOver(await cluster.primaryOf(store)),
+        async killPrimary(store) {
+          const primary = await cluster.primaryOf(store)
+          await primary.command('client', 'pause', '600000', 'write')
+          await cluster.replicate(primary)
+          await replace(primary)
+          await cluster.recover()
+        },
+      },
+    }
+  }
+}
+
 export const startNats: StartServer = async (address, within) => {
   const server = await NatsServer.prepare(within)
   const listen = `${address}:${server.port}`
@@ -90,6 +152,10 @@ export const startNats: StartServer = async (address, within) => {
   await resume()
   const stop = () => server.stop()
   return { url: `nats://${listen}`, stop, kill: stop, resume, remove: () => server[Symbol.asyncDispose]() }
+}
+
+function redisSettings(address: string): Record<string, string> {
+  return { bind: address, 'protected-mode': 'no', appendonly: 'yes', appendfsync: 'always' }
 }
 
 function serverAt(address: string, server: () => PostgresServer | RedisServer): Server {

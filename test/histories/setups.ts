@@ -1,11 +1,13 @@
 import type { ClusterOptions } from './cluster.ts'
 import type { FaultName } from './faults.ts'
 import type { Guarantee } from './guarantees.ts'
-import { startNats, startPostgres, startRedis } from './servers.ts'
+import { startNats, startPostgres, startRedis, startRedisCluster } from './servers.ts'
 
 export interface Setup extends ClusterOptions {
   readonly faults: readonly FaultName[]
   readonly guarantee: Guarantee
+  /** A program that only this setup needs. */
+  readonly tool?: string
 }
 
 const KEY_WORKLOADS = ['register', 'quiet', 'counter', 'account', 'insert', 'list'] as const
@@ -16,6 +18,7 @@ const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', '
 const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
 const DATABASE_FAULTS = ['restartServer', 'restoreServer', 'failOverServer'] as const
 const POSTGRES_FAULTS = ['lockTable', 'lockRows', 'statementTimeouts', 'poolerErrors'] as const
+const SHARD_FAULTS = ['reshard', 'reshardSlowly', 'switchOver', 'killPrimary', 'failOverServer'] as const
 const DISK_FAULTS = ['wipe', 'diskError', 'diskStall', 'allDisks'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 
@@ -24,6 +27,12 @@ const onDisk = { ...inMemory, hasDirectory: true }
 const linearizable = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS], guarantee: 'linearizable' } as const
 const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS, ...DATABASE_FAULTS] }
 const onPostgres = { ...onServer, startServer: startPostgres, faults: [...onServer.faults, ...POSTGRES_FAULTS] }
+const onCluster = (tool: 'redis-server' | 'valkey-server'): Setup => ({
+  ...onServer,
+  tool,
+  startServer: startRedisCluster(tool),
+  faults: ['longPause', 'kill', ...SERVER_FAULTS, 'restartServer', ...SHARD_FAULTS],
+})
 const namesakes = {
   ...linearizable,
   size: 2,
@@ -61,4 +70,8 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
   },
   'namesakes-postgres': { ...namesakes, startServer: startPostgres },
   'namesakes-redis': { ...namesakes, startServer: startRedis },
+  'sharded-redis': onCluster('redis-server'),
+  'sharded-redis-keep-none': { ...onCluster('redis-server'), keep: 'none' },
+  'sharded-valkey': onCluster('valkey-server'),
+  'sharded-valkey-keep-none': { ...onCluster('valkey-server'), keep: 'none' },
 }
