@@ -10,10 +10,13 @@ import { describeTools } from '../support/tools.ts'
 
 export type OpenStores = (options?: StoreOptions) => Promise<Omit<StoreCluster, 'warnings'>>
 
+/** Opens the default store on three nodes. */
+export const openDefaultStores: OpenStores = opener(() => ({}))
+
 /** Describes tests for each engine that supports roles. `open` returns a new, ready store on three nodes. */
 export function describeEveryEngine(title: string, body: (open: OpenStores) => void): void {
   const members = [1, 2, 3].map((number) => `node${number}@127.0.0.1`)
-  describe(`the default store: ${title}`, () => body(opener(() => ({}))))
+  describe(`the default store: ${title}`, () => body(openDefaultStores))
   describe(`members: ${title}`, () => body(opener(() => ({ members }))))
   for (const kind of [POSTGRES, REDIS]) {
     describeServer(kind, title, (server) => {

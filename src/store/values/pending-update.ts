@@ -67,6 +67,11 @@ interface Unchanged {
 /** Extra time for a write that is in flight at the timeout, so that the engine's more specific error wins. */
 const GRACE_MS = 1000
 
+/** An update is starving once it has been losing to other writes for this long. */
+const STARVING_MS = 4000
+/** The most that one lost attempt adds to that time, so that a failover or a pause does not count as starvation. */
+const MAX_LOSS_MS = 1000
+
 /** A queued {@link UpdateRequest} with its promise and its timeout. */
 export class Update extends Pending<StoreEntry> {
   readonly change: UpdateRequest['change']
@@ -97,6 +102,8 @@ export class Update extends Pending<StoreEntry> {
   readonly #name: string
   readonly #onSettled: () => void
   #hasGrace = false
+  #lostAt: number | undefined
+  #losingMs = 0
   /** The remaining timeout in milliseconds, measured from `#startedAt`. */
   #remainingMs: number
   #startedAt = 0
@@ -143,6 +150,14 @@ export class Update extends Pending<StoreEntry> {
   pauseTimeout(): void {
     this.#remainingMs = this.timeLeft
     this.stopTimer()
+  }
+
+  /** Records that another write to the key has won, so that `change` must run again. Returns whether it is starving. */
+  recordLoss(): boolean {
+    const now = this.#core.clock.now()
+    this.#losingMs += Math.min(now - (this.#lostAt ?? now), MAX_LOSS_MS)
+    this.#lostAt = now
+    return this.#losingMs >= STARVING_MS
   }
 
   /** Whether both updates can be written together. */

@@ -31,7 +31,7 @@ const MAX_TURN_MS = 2 * SLOW_CHANGE_RETRY_MS
 const TURN_PREFIX = '\0update\0'
 
 const UNDEFINED_RESULT =
-  "the function of store.update() returned undefined, which replaces the key's value. Return the new value, noChange " +
+  "the function of store.update() returned undefined, which becomes the key's value. Return the new value, noChange " +
   "to write nothing, or deleteKey to delete the key. Import those two from 'tsunagi/store'. To store undefined on " +
   'purpose, call put() with `expected`'
 
@@ -52,7 +52,9 @@ interface Result {
  *
  * Each node serializes its updates per key, so they never conflict with each other. Updates that arrive during a write
  * are batched into the next write: each `change` receives the previous result, and only the last result is written.
- * When several nodes contend for a key, they take turns through a lease from the loader, so no node starves.
+ * If the store has a loader, nodes that have had a conflict take turns through a lease. Nobody else waits for those
+ * turns, because that would delay unrelated writes. So a `change` that is slower than the other writes to its key can
+ * starve, which causes a warning.
  *
  * An update is "declined" if `change` throws or returns `noChange`. That outcome is validated like a result, because
  * `change` may have seen an outdated value, or a result that is never written. The batch's write confirms it, or a
@@ -73,6 +75,7 @@ export class Updates {
   readonly #warn: (data: object, message: string) => void
   #pendingCount = 0
   #hasWarnedAboutOwner = false
+  #hasWarnedAboutStarving = false
 
   constructor(core: StoreCore, warn: (data: object, message: string) => void) {
     this.#core = core
@@ -209,6 +212,7 @@ export class Updates {
         return true
       }
 
+      for (const update of unwritten) this.#recordLoss(key, update)
       queue.unshift(...unwritten)
       await awaitConflictingWrite(this.#core, error as StoreError, current?.version)
       return false
@@ -385,7 +389,7 @@ export class Updates {
       return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
     }
 
-    if (update.checksResult) this.#checkResult(key, changed, entry?.value)
+    if (update.checksResult) this.#checkResult(key, changed, entry)
     const normalized = this.#normalizer.normalize(changed, previous?.normalized, key)
     if (entry === undefined || (by === undefined && !keepsExpiry)) {
       return { update, given: changed, normalized, lifetime, keep: undefined }
@@ -398,8 +402,10 @@ export class Updates {
   }
 
   /** Warns about the results of a callback that has edited its argument in place, or has returned early. */
-  #checkResult(key: string, changed: Term, seen: Term): void {
-    if (changed === undefined && seen !== undefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
+  #checkResult(key: string, changed: Term, entry: StoreEntry | undefined): void {
+    const seen = entry?.value
+    const holdsUndefined = entry !== undefined && seen === undefined
+    if (changed === undefined && !holdsUndefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
     if (changed === seen ? isFrozenContainer(changed) : this.#core.isWrittenBack(key, changed))
       warnAboutFrozenWrite('update')
   }
@@ -472,7 +478,17 @@ export class Updates {
     }
 
     update.isBeingWritten = false
-    if (!update.isSettled) this.#enqueue(key, update, true)
+    if (update.isSettled) return
+    this.#recordLoss(key, update)
+    this.#enqueue(key, update, true)
+  }
+
+  #recordLoss(key: string, update: Update): void {
+    if (this.#hasWarnedAboutStarving || !update.checksResult || !update.recordLoss()) return
+    this.#hasWarnedAboutStarving = true
+    const problem = `update() of ${JSON.stringify(key)} keeps losing, because the key is written again before its function has finished`
+    const advice = 'Move slow work out of the function, take a lock in every writer, or use an actor'
+    this.#warn({ key }, `${problem}. ${advice}. To limit the wait, pass a \`signal\``)
   }
 
   /** Writes the last result, and resolves each update with its own result. */

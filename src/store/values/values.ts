@@ -384,13 +384,14 @@ export class Values {
    * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
    * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
    * node writes the key first. It can return {@link deleteKey} to delete the key, or `noChange` to write nothing. Returning
-   * the frozen value itself, or undefined for a key that has a value, writes that result and causes a warning.
+   * the frozen value itself, or undefined, writes that result and causes a warning.
    *
    * If `change` throws or returns `noChange` on an outdated value, it is called again too. If the value cannot be
    * confirmed in time, the update rejects with `ERR_TIMEOUT`, and any exception is its `cause`.
    *
    * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
-   * in `change`.
+   * in `change`. A `change` that is slower than the other writes to its key can lose every attempt, which causes a
+   * warning. Pass a `signal` to limit the whole call, and do slow work before the update or under a lock.
    *
    * @returns the result of `change`, with its version. After `noChange`, the current entry. If the key is deleted or
    *   missing, `value` is undefined
