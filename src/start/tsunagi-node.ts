@@ -39,6 +39,7 @@ import { checkObservable, type Observable, ReportService } from '../observe/repo
 import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import { PubSubs } from '../pubsub/pubsubs.ts'
+import { warnOfIgnoredOptions } from '../store/ignored-options.ts'
 import { type ServiceClient, serviceClient, type TypedServiceClient } from '../store/services/service-client.ts'
 import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
@@ -348,7 +349,8 @@ export class TsunagiNode extends LocalNode {
   service(name: string): ServiceClient
   /** Returns a client whose requests and replies have the given types. */
   service<Request extends Sendable, Reply>(name: string): TypedServiceClient<Request, Reply>
-  service(name: string): ServiceClient {
+  service(name: string, ignored?: unknown): ServiceClient {
+    warnOfIgnoredOptions('node.service()', ignored)
     return serviceClient(this, name)
   }
 

@@ -137,9 +137,18 @@ describe('an update that returns undefined', () => {
     expect(warnings('TSUNAGI_UNDEFINED_UPDATE')).toEqual([expect.stringMatching(/noChange.*deleteKey.*`expected`/)])
   })
 
-  it('is not reported for a missing value, a deletion or a put', async () => {
+  it('stores it, and warns if the key was missing', async () => {
+    await using scene = await openStore()
+    await scene.store.update('k', () => undefined)
+    expect(await scene.store.getEntry('k')).toMatchObject({ value: undefined })
+    expect(warnings('TSUNAGI_UNDEFINED_UPDATE')).toHaveLength(1)
+  })
+
+  it('is not reported for a stored undefined, a deletion or a put', async () => {
     await using scene = await openStore()
     const { store } = scene
+    await store.update('k', () => noChange)
+    await store.put('k', undefined)
     await store.update('k', () => undefined)
     await store.put('k', undefined, { expected: await store.put('k', 1) })
     await store.put('k', 1)
@@ -148,6 +157,25 @@ describe('an update that returns undefined', () => {
     await store.update('k', () => deleteKey)
     expect(warnOnce).not.toHaveBeenCalled()
   })
+})
+
+describe.each(['singleton', 'service'] as const)('options for %s()', (method) => {
+  it('are named in a warning, unless none of them is set', async () => {
+    await using scene = await openStore()
+    const start = (name: string, options?: object): unknown =>
+      Reflect.apply(scene.store[method], scene.store, [name, () => ({ handleCall: () => 1 }), options])
+
+    for (const [i, options] of [undefined, {}, { gracePeriod: undefined }].entries()) start(`quiet${i}`, options)
+    expect(warnOnce).not.toHaveBeenCalled()
+    start('billing', { gracePeriod: 60_000 })
+    expect(warnings('TSUNAGI_UNKNOWN_OPTION')).toEqual([expect.stringContaining(`${method}() ignores { gracePeriod }`)])
+  })
+})
+
+it('options for node.service() are named in a warning', async () => {
+  await using scene = await openStore()
+  Reflect.apply(scene.node.service, scene.node, ['billing', { timeout: 100 }])
+  expect(warnings('TSUNAGI_UNKNOWN_OPTION')).toEqual([expect.stringContaining('node.service() ignores { timeout }')])
 })
 
 describe('a synchronous read that misses', () => {
