@@ -14,12 +14,18 @@ function untyped(target: object, method: string, ...args: unknown[]): unknown {
 class Trial extends ConnectedActor {
   readonly #end = defineTask(this, 'end', () => {})
   readonly #retry = defineTask(this, 'retry', (_: { delay: number }) => {})
+  readonly #wrapped = defineTask(this, 'wrapped', (..._: unknown[]) => {})
+  readonly #defaulted = defineTask(this, 'defaulted', (_: unknown = {}) => {})
+  readonly #bound = defineTask(this, 'bound', ((_: unknown = {}) => {}).bind(null))
   readonly #habits: Record<string, () => unknown> = {
     'a delay as an alarm': () => this.setAlarm(500),
     'a date made from seconds': () => this.setAlarm(new Date(Date.now() / 1000)),
     'seconds as the time of a task': () => this.#end.schedule(undefined, { at: Date.now() / 1000 }),
     'a timestamp as a delay': () => this.#end.schedule(undefined, { delay: Date.now() }),
     'options as data': () => untyped(this.#end, 'schedule', { delay: HOUR_MS, key: 'k' }),
+    'a delay as data': () => untyped(this.#end, 'schedule', HOUR_MS),
+    'a date as data': () => untyped(this.#end, 'schedule', new Date()),
+    'a timestamp as data': () => untyped(this.#end, 'schedule', Date.now()),
     'an async condition': () => untyped(this, 'waitForState', async () => false),
     'data for an alarm': () => untyped(this, 'setAlarm', Date.now() + HOUR_MS, 'remind'),
     'options for exclusive work': () => void untyped(this, 'runExclusive', () => {}, { timeout: 1 }),
@@ -37,6 +43,9 @@ class Trial extends ConnectedActor {
     'data that resembles options': () => {
       this.#retry.schedule({ delay: 1 })
       untyped(this.#end, 'schedule', { delay: 1 }, {})
+      for (const task of [this.#wrapped, this.#defaulted, this.#bound]) {
+        for (const data of [{ key: 'photo.jpg' }, HOUR_MS, new Date()]) task.schedule(data)
+      }
     },
     'storage methods as callbacks': () => {
       new Set(['a', 'b']).forEach(this.storage.delete, this.storage)
@@ -69,6 +78,9 @@ describe("an actor's host", () => {
     ['seconds as the time of a task', 'schedule() of the task end got a time before 1974'],
     ['a timestamp as a delay', 'Pass a timestamp as `at`'],
     ['options as data', 'Use schedule(undefined, { delay, key })'],
+    ['a delay as data', 'Use schedule(undefined, { delay })'],
+    ['a date as data', 'Use schedule(undefined, { at })'],
+    ['a timestamp as data', 'Use schedule(undefined, { at })'],
     ['an async condition', 'waitForState() does not wait'],
     ['data for an alarm', 'setAlarm() ignores'],
     ['options for exclusive work', 'runExclusive() ignores'],

@@ -39,14 +39,34 @@ export function warnOfTimestampDelay(reporter: MistakeReporter, call: string, de
   reporter.warnOnce?.(`delay of ${call}`, `${problem}. Pass a timestamp as \`at\``)
 }
 
-/** Warns if the data of a task that takes none consists of the options of `schedule`. */
-export function warnOfOptionsAsData(reporter: MistakeReporter, call: string, data: unknown): void {
-  const keys = isPlainObject(data) ? Object.keys(data) : []
-  if (keys.length === 0 || !keys.every((key) => SCHEDULE_OPTIONS.includes(key))) return
-  const options = `{ ${keys.join(', ')} }`
-  const problem = `${call} got ${options} as its data, so the task is due immediately, under a new key`
-  const advice = `Use schedule(undefined, ${options}), or schedule(data, {}) if this is the data`
+/** Warns if the data of a task whose function takes none is a delay, a date, or the options of `schedule`. */
+export function warnOfOptionsAsData(reporter: MistakeReporter, call: string, data: unknown, run: object): void {
+  const mistake = describeAsOptions(data)
+  if (mistake === undefined || !takesNoArguments(run)) return
+  const problem = `${call} got ${mistake.given} as its data, so the task is due immediately, under a new key`
+  const advice = `Use schedule(undefined, ${mistake.options}), or schedule(data, {}) if this is the data`
   reporter.warnOnce?.(`data of ${call}`, `${problem}. ${advice}`)
+}
+
+/** If a task's data looks like a schedule, describes the data and the options that it stands for. */
+function describeAsOptions(data: unknown): { given: string; options: string } | undefined {
+  if (data instanceof Date) return { given: 'a date', options: '{ at }' }
+  if (typeof data === 'number' && data >= MIN_MISTAKEN_TIME) {
+    return data < TIMESTAMPS.min
+      ? { given: 'a delay', options: '{ delay }' }
+      : { given: 'a timestamp', options: '{ at }' }
+  }
+
+  const keys = isPlainObject(data) ? Object.keys(data) : []
+  if (keys.length === 0 || !keys.every((key) => SCHEDULE_OPTIONS.includes(key))) return undefined
+  const options = `{ ${keys.join(', ')} }`
+  return { given: options, options }
+}
+
+/** Reads a function's source, because its `length` is also 0 for wrappers, mocks and default parameters. */
+function takesNoArguments(run: object): boolean {
+  const source = Function.prototype.toString.call(run)
+  return /^[\w$#*\s]*\(\s*\)/.test(source) && !/\barguments\b|\[native code\]/.test(source)
 }
 
 /** Wraps the condition of `waitForState`, to warn if it returns a promise. */

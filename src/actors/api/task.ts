@@ -88,7 +88,7 @@ export function defineTask<Data = void>(
       const [context, call] = [contextOf(actor), `schedule() of the task ${name}`]
       if (at !== undefined) warnOfEarlyTime(context, call, at)
       if (delay !== undefined) warnOfTimestampDelay(context, call, delay)
-      if (given === undefined && run.length === 0) warnOfOptionsAsData(context, call, data)
+      if (given === undefined && run.length === 0) warnOfOptionsAsData(context, call, data, run)
 
       const time = at === undefined ? undefined : (context.fakeTime?.fromDate(at) ?? at)
       const dueAt = time ?? Math.floor(tasks.now()) + Math.ceil(delay ?? 0)
