@@ -41,6 +41,7 @@ import type { ReplicaMessage, Request } from './replication/log/messages.ts'
 import { withoutSizeRecords } from './replication/log/side-size.ts'
 import { CLEAR_MARKER } from './replication/replica/compute-leases.ts'
 import type { Replica } from './replication/replica/replica.ts'
+import { warnIfClockStands } from './standing-clock.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
 /** The engine has no options, so all callers share one factory. */
@@ -105,6 +106,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
   #timer: Timer | undefined
+  #fakeClockCheck: Timer | undefined
   /** The last sample of this process's CPU time, in milliseconds. */
   #cpu = { at: Number.NEGATIVE_INFINITY, time: 0 }
   /** The time of the last regular tick. */
@@ -336,6 +338,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
     this.#waiters.check()
+    this.#fakeClockCheck?.cancel()
     this.#capacity.close()
     this.#quota.close()
     this.#readIndex.close(this.#closedError())
@@ -350,6 +353,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#channel.join()
     this.#scheduleTick(0)
     this.#waiters.check()
+    this.#fakeClockCheck = warnIfClockStands(this.#context, () => this.#lifecycle.isReady)
   }
 
   #joinShutdown(): () => void {
