@@ -21,13 +21,17 @@ import { MemoryTasks, type TaskBackend } from './task-backend.ts'
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
 
-/** The members of {@link Actor} that a subclass can make public. */
-export type ActorMember<A = Actor> =
+/**
+ * The members of {@link Actor} that a subclass can make public. Indexing a tuple strips the union of this name, which is
+ * not exported, so that an application's inferred declarations can spell out the type of a proxy.
+ */
+export type ActorMember<A = Actor> = [
   | 'state'
   | 'onStart'
   | 'onAlarm'
   | 'onStop'
-  | (0 extends 1 & A ? never : A extends { readonly '~connectionData': unknown } ? ConnectedActorMember : never)
+  | (0 extends 1 & A ? never : A extends { readonly '~connectionData': unknown } ? ConnectedActorMember : never),
+][0]
 
 /** A proxy for an actor's methods. Returned by `node.actor`. */
 export type RemoteActor<A extends Actor> = Remote<A, ActorMember<A>>
@@ -174,7 +178,8 @@ export abstract class Actor {
 
   /**
    * Deletes the state, the alarm and all tasks when the current method succeeds. A later call starts from the initial
-   * state. It has no effect in a background task that other code has replaced or canceled.
+   * state. It has no effect in a background task that other code has replaced or canceled. In a generator, call it last:
+   * the stream fails if the generator then waits for a timer or for I/O.
    *
    * @throws TsunagiError `ERR_UNSUPPORTED` if the method has scheduled a task
    */

@@ -4,14 +4,10 @@ export type ConnectionMessage = string | Uint8Array
 /** The connections that a broadcast skips: a connection, its id, or a list of either. */
 export type ConnectionSelection = Connection | string | Iterable<Connection | string>
 
-/** The members of `ConnectedActor` that a subclass can make public. */
-export type ConnectedActorMember =
-  | '~connectionData'
-  | 'broadcast'
-  | 'onConnect'
-  | 'onMessage'
-  | 'onReattach'
-  | 'onClose'
+/** The members of `ConnectedActor` that a subclass can make public. The tuple hides this name, as in `ActorMember`. */
+export type ConnectedActorMember = [
+  '~connectionData' | 'broadcast' | 'onConnect' | 'onMessage' | 'onReattach' | 'onClose',
+][0]
 
 /** The last argument of `node.connectActor`, which is optional unless the class declares a type for it. */
 export type ConnectionDataArgument<A> = A extends { readonly '~connectionData': infer Data }
