@@ -96,7 +96,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
 
   deleteSelf(): void {
     if (this.turn === undefined) {
-      const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.deleteSelf())]
+      const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.#deleteInOwnTurn())]
       if (run !== undefined) run.deletion = deletion
       return
     }
@@ -106,6 +106,13 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     }
     this.usedTasks?.checkDeletion(this.turn)
     this.turn.deletesActor = true
+  }
+
+  /** The caller of `deleteSelf()` may be a generator that is about to end. */
+  #deleteInOwnTurn(): Promise<void> | undefined {
+    this.deleteSelf()
+    const { deletesActor, result } = this.running as LocalTurn
+    return deletesActor ? this.lifetime?.letStreamsEnd(result) : undefined
   }
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {

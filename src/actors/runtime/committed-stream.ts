@@ -34,6 +34,8 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   #bytes = 0
   #source: 'idle' | 'reading' | 'ended' = 'idle'
   #isAwaited = false
+  /** See {@link CommittedStream.holdUntil}. */
+  #deletion: Promise<unknown> | undefined
   /** Undefined once the stream is closed. */
   #onClose: (() => void) | undefined
 
@@ -89,6 +91,15 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     return DONE
   }
 
+  /**
+   * Makes further steps wait for a turn that is deleting the actor, whose commit has not been requested yet. Meanwhile
+   * the source is read to its end, and the caller never sees that end before the deletion is stored.
+   */
+  holdUntil(deletion: Promise<unknown>): void {
+    this.#deletion = deletion
+    deletion.catch(() => (this.#deletion = undefined))
+  }
+
   get #isReady(): boolean {
     return this.#onClose === undefined || this.#steps[0]?.isCommitted === true
   }
@@ -125,6 +136,8 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     this.#source = step.item === undefined ? 'ended' : 'idle'
     this.#bytes += step.item?.bytes.length ?? 0
     this.#steps.push(step)
-    this.#record.afterCommit({ committed, abandoned: () => {} })
+    const waitForCommit = (): void => this.#record.afterCommit({ committed, abandoned: () => {} })
+    if (this.#deletion === undefined) waitForCommit()
+    else this.#deletion.then(committed, waitForCommit)
   }
 }

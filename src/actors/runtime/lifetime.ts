@@ -1,5 +1,6 @@
 import { bindContext, withoutContext } from '../../base/async-context.ts'
 import { Callbacks } from '../../base/events.ts'
+import { yieldToEventLoop } from '../../base/timers.ts'
 import { until } from '../../base/wait.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { ActorRecord } from '../records/record.ts'
@@ -23,7 +24,7 @@ export class ActorLifetime {
   readonly #address: string
   readonly #stopping = new AbortController()
   readonly #onUnused: () => void
-  #streams = 0
+  readonly #streams = new Set<CommittedStream>()
 
   /** @param onUnused called when {@link ActorLifetime.keepsAlive} becomes false */
   constructor(address: string, onUnused: () => void) {
@@ -37,7 +38,7 @@ export class ActorLifetime {
 
   /** Whether background work or a stream keeps the actor alive. */
   get keepsAlive(): boolean {
-    return this.backgroundWork.size > 0 || this.#streams > 0
+    return this.backgroundWork.size > 0 || this.#streams.size > 0
   }
 
   workEnded(work: Work): void {
@@ -45,8 +46,20 @@ export class ActorLifetime {
     if (!this.keepsAlive) this.#onUnused()
   }
 
-  #streamEnded(): void {
-    this.#streams--
+  /**
+   * Gives a generator that has called `deleteSelf()` one turn of the event loop to end, because a stream that is still
+   * open fails when its actor stops. Returns what the deleting turn must wait for.
+   *
+   * @param deletion the result of that turn
+   */
+  letStreamsEnd(deletion: Promise<unknown>): Promise<void> | undefined {
+    if (this.#streams.size === 0) return undefined
+    for (const stream of this.#streams) stream.holdUntil(deletion)
+    return yieldToEventLoop()
+  }
+
+  #streamEnded(stream: CommittedStream): void {
+    this.#streams.delete(stream)
     if (!this.keepsAlive) this.#onUnused()
   }
 
@@ -75,8 +88,9 @@ export class ActorLifetime {
 
   /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
   guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
-    const stream = new CommittedStream(source, record, this.signal, () => this.#streamEnded(), types)
-    this.#streams++
+    const onClose = (): void => this.#streamEnded(stream)
+    const stream = new CommittedStream(source, record, this.signal, onClose, types)
+    this.#streams.add(stream)
     return stream
   }
 }
