@@ -4,6 +4,7 @@
  * asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
  */
 import { HOSTS_SCOPE } from '../actors/protocol/wire.ts'
+import { hasCode } from '../base/errors.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { NodeServices } from '../node/node-services.ts'
 import type { ObservedNode } from '../observe/report/observed-node.ts'
@@ -51,9 +52,19 @@ function providesSomething(node: ObservedNode, { exposed }: NodeServices): boole
     const pid = node.whereis(name)
     if (pid === undefined || KERNEL_NAMES.includes(name)) return false
     if (node.processInfo(pid)?.kind !== 'service') return true
-    const groups = PROVIDER_SCOPES.includes(name) ? node.pg(name).localGroups() : []
-    return groups.some((group) => typeof group !== 'string' || !group.endsWith(QUEUE_EVENTS_SUFFIX))
+    return PROVIDER_SCOPES.includes(name) && hasProviders(node, name)
   })
+}
+
+function hasProviders(node: ObservedNode, scope: string): boolean {
+  try {
+    const groups = node.pg(scope).localGroups()
+    return groups.some((group) => typeof group !== 'string' || !group.endsWith(QUEUE_EVENTS_SUFFIX))
+  } catch (error) {
+    // The name belongs to something other than a scope, such as a store named `pg`.
+    if (hasCode(error, 'ERR_NAME_TAKEN')) return false
+    throw error
+  }
 }
 
 /** Whether a node is a store's member, runs one of its singletons or services, or has the only copy of its data. */

@@ -7,6 +7,7 @@ import { Cluster, event } from '../support/cluster.ts'
 it.each([
   ['has made a call', "await node.proxy('catalog').reindex()", true],
   ['has written to a shared store', "await node.store().put('a', 1); node.pubsub('P').broadcast('t', 1)", true],
+  ['has a store named like a `pg` scope', "await node.store({ name: 'pg' }).ready()", true],
   ['fails', 'process.exit(1)', false],
   ['exposes a module', 'node.expose({ mail: { send() {} } })', false],
   ['hosts actors', 'await node.hostActors({ Room: class extends Actor {} })', false],
