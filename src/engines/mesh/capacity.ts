@@ -129,7 +129,8 @@ export class Capacity {
     this.#hasWarned = true
 
     const { host, logger, name } = this.#context
-    const outlook = `store ${name} will reject writes that add data when memory use reaches ${percent(FULL_THRESHOLD)}`
+    const measure = usage.resource === 'heap' ? 'memory use' : "the stores' data"
+    const outlook = `store ${name} will reject writes that add data when ${measure} reaches ${percent(FULL_THRESHOLD)}`
     logger.warn({ store: name }, `${outlook}: ${describe(host.name, usage)}`)
   }
 
@@ -149,9 +150,11 @@ export class Capacity {
 }
 
 function describe(node: string, { resource, share, limitBytes }: MemoryUsage): string {
-  const remedy = resource === 'heap' ? 'raise --max-old-space-size' : 'give the process more memory'
-  const limit = `${Math.round(limitBytes / 2 ** 20)} MiB`
-  return `${node} uses ${percent(share)} of its ${limit} ${resource} limit. Delete keys, shorten TTLs, or ${remedy}`
+  const amount = `${percent(share)} of its ${Math.round(limitBytes / 2 ** 20)} MiB ${resource} limit`
+  if (resource === 'heap') return `${node} uses ${amount}. Delete keys, shorten TTLs, or raise --max-old-space-size`
+
+  const advice = 'Delete keys, shorten TTLs, give caches a `maxBytes`, or give the process more memory'
+  return `${node} uses ${amount} for the stores' data alone, not counting the rest of the process. ${advice}`
 }
 
 function percent(share: number): string {
