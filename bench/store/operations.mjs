@@ -30,6 +30,7 @@ const workloads = {
     count: 1_000,
     run: ({ store }) => store.update('updated', (map = MAP) => ({ ...map, visits: map.visits + 1 })),
   },
+  'A lock around an empty function': { count: 500, run: ({ store }) => store.lock('job', () => {}) },
   'An actor call that echoes it': { count: 2_000, run: ({ actor }) => actor.echo(MAP) },
 }
 
