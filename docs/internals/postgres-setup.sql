@@ -884,6 +884,195 @@ begin
 end $$;
 end if;
 
+if 'tsunagi_apply_v5' <> all(existing) then
+create function tsunagi_apply_v5(
+  p_store text, p_session bigint, p_joined bigint, p_last_heartbeat bigint, p_last_commit bigint,
+  p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid, p_row_timeout text,
+  out reply text, out channels text[], out sessions bigint[], out pollers text
+) language plpgsql set enable_seqscan = off set jit = off set plan_cache_mode = force_generic_plan as $$
+declare
+  store_lock integer := hashtext(p_store);
+  key_lock integer; ignored text; state record; woken bigint[]; is_logged boolean := p_is_shared;
+  now_ms bigint; step tsunagi_step; next_version bigint; is_skipped boolean; is_live boolean; total bigint;
+  old_row tsunagi_entries; new_row tsunagi_entries; result text; results text[] := '{}';
+  p_steps tsunagi_step[]; receipt record; peer record; is_ordered boolean := false; first_version bigint;
+begin
+  lock table tsunagi_entries in row exclusive mode;
+  if to_regclass('tsunagi_entries') <> p_entries then return; end if;
+  p_steps := p_steps_text;
+  -- An assignment is cheaper than PERFORM, which starts the executor.
+  if p_key_locks is null then ignored := pg_advisory_xact_lock(store_lock, 0);
+  else
+    ignored := pg_advisory_xact_lock_shared(store_lock, 0);
+    foreach key_lock in array p_key_locks loop ignored := pg_advisory_xact_lock(store_lock, key_lock); end loop;
+  end if;
+
+  select last_commit, last_results, s.is_live and server_start = pg_postmaster_start_time() as is_usable, base, has_watchers
+  into state from tsunagi_sessions s
+  where store = p_store and id = p_session and joined = p_joined and heartbeat >= p_last_heartbeat;
+  if not found then return; end if;
+
+  select last_commit, last_results into receipt from tsunagi_receipts r where r.store = $1 and r.joined = $3 and r.bucket >= $5::bigint / 32 and r.last_commit >= $5;
+  if not found then
+    if state.last_commit < p_last_commit then return; end if;
+    -- This is the session's first commit here. Its lock keeps a repeated request from adding a second receipt.
+    perform from tsunagi_sessions where store = p_store and id = p_session for update;
+    select last_commit, last_results into receipt from tsunagi_receipts r where r.store = $1 and r.joined = $3 and r.bucket >= $5::bigint / 32 and r.last_commit >= $5;
+    if not found then
+      delete from tsunagi_receipts where store = p_store and joined in (
+        select joined from tsunagi_receipts where store = p_store
+          and joined not in (select joined from tsunagi_sessions where store = p_store and id <> p_session)
+        for update skip locked);
+      insert into tsunagi_receipts
+      values (p_store, p_joined, state.last_commit / 32, state.last_commit, state.last_results)
+      returning last_commit, last_results into receipt;
+    end if;
+  end if;
+  if receipt.last_commit = p_serial then reply := receipt.last_results; end if;
+  if receipt.last_commit >= p_serial or not state.is_usable then return; end if;
+
+  if state.has_watchers or p_is_shared then
+    for peer in select id, channel, p_is_shared or ''::bytea = any(prefixes) or exists (
+        select from unnest(prefixes) prefix, unnest(p_steps) s
+        where s.op not in ('b', 'c') and substr(s.id, 1, length(prefix)) = prefix) as follows
+      from tsunagi_sessions where store = p_store
+    loop
+      is_ordered := is_ordered or right(peer.channel, 3) is distinct from '_v2';
+      is_logged := is_logged or peer.follows;
+      if peer.follows and peer.id <> p_session and peer.channel <> '_v2' then
+        channels := array_append(channels, peer.channel);
+        sessions := array_append(sessions, peer.id);
+      elsif peer.follows and peer.id <> p_session and peer.channel = '_v2' then
+        pollers := concat_ws(',', pollers, peer.id);
+      end if;
+    end loop;
+  end if;
+
+  if is_logged and is_ordered then ignored := pg_advisory_xact_lock(store_lock, 1);
+  elsif is_logged then
+    ignored := pg_advisory_xact_lock_shared(store_lock, 1);
+    -- If a higher version was issued before this one was locked, a reader may already have passed it.
+    loop
+      first_version := state.base + nextval('tsunagi_versions');
+      continue when not pg_try_advisory_xact_lock(store_lock, (-2 - first_version % 1073741824)::integer);
+      exit when first_version = state.base + pg_sequence_last_value('tsunagi_versions');
+    end loop;
+  end if;
+  ignored := set_config('lock_timeout', p_row_timeout, true);
+  now_ms := (date_part('epoch', clock_timestamp()) * 1000)::bigint;
+
+  foreach step in array p_steps loop
+    result := '';
+    if step.op = 'b' then
+      next_version := coalesce(case when next_version is null then first_version end, state.base + nextval('tsunagi_versions'));
+      is_skipped := false;
+      result := next_version;
+    elsif not is_skipped then
+      new_row := null;
+      if step.op = 'd' then
+        delete from tsunagi_entries where store = p_store and id = step.id returning expires_at into old_row.expires_at;
+      elsif step.op = 'c' then
+        select version, expires_at into old_row.version, old_row.expires_at
+        from tsunagi_entries where store = p_store and id = step.id;
+      elsif step.op <> 'p' then
+        select * into old_row from tsunagi_entries where store = p_store and id = step.id;
+      end if;
+      is_live := step.op <> 'p' and found and coalesce(old_row.expires_at > now_ms, true);
+
+      if step.op = 'c' then
+        is_skipped := case when step.number = 0 then is_live else old_row.version is distinct from step.number end;
+        if is_skipped then result := case when is_live then old_row.version else 0 end; end if;
+      elsif step.op = 'd' then
+        if is_live then result := '1'; end if;
+        if found then new_row.id := step.id; end if;
+      else
+        new_row := row(p_store, step.id, step.long_key, next_version, step.value, now_ms + step.ttl,
+          now_ms + step.ttl + step.stale, case when step.is_ephemeral then p_session end);
+        if is_live then
+          if step.op = 'v' then new_row.value := old_row.value;
+          elsif step.op = 'e' or old_row.expires_at is not null then
+            new_row.stale_at := old_row.stale_at;
+            new_row.expires_at := old_row.expires_at;
+          end if;
+          if step.op <> 'a' then new_row.owner := old_row.owner; end if;
+        end if;
+
+        if step.op = 'a' then
+          total := step.number + case when not is_live then 0
+            when get_byte(old_row.value, 0) <> 131 then encode(old_row.value, 'escape')::bigint end;
+          if abs(total) <= 9007199254740991 then
+            new_row.value := decode(total::text, 'escape');
+            result := concat(total, ':', new_row.expires_at);
+          else new_row := null;
+          end if;
+        end if;
+
+        if new_row.id is not null then
+          insert into tsunagi_entries values (new_row.*) on conflict (store, id) do update set version = next_version,
+            value = excluded.value, stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = excluded.owner;
+        end if;
+      end if;
+
+      if is_logged and new_row.id is not null then
+        insert into tsunagi_changes values (p_store, next_version, cardinality(results), step.id, step.long_key,
+          new_row.value, new_row.stale_at, new_row.expires_at, new_row.owner);
+      end if;
+    end if;
+    results := array_append(results, result);
+  end loop;
+
+  reply := array_to_string(results, ',');
+  -- The session may have abandoned this commit, and the next one has run in parallel if it has other keys.
+  update tsunagi_receipts r set bucket = p_serial / 32, last_commit = p_serial, last_results = reply
+  where r.store = $1 and r.joined = $3 and r.bucket >= $5::bigint / 32 and r.last_commit >= $5 and last_commit < p_serial;
+end $$;
+end if;
+
+if 'tsunagi_commit_v5' <> all(existing) then
+create procedure tsunagi_commit_v5(
+  p_store text, p_session bigint, p_joined bigint, p_last_heartbeat bigint, p_last_commit bigint,
+  p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid, p_row_timeout text,
+  p_search_path text, p_cursor bigint, p_prefixes bytea[], inout reply text, inout pollers text, inout page bytea
+) language plpgsql as $$
+declare
+  -- Settings end with their transaction, so they are repeated after each commit.
+  ignored text := set_config('search_path', p_search_path, true);
+  wait_limit text := current_setting('lock_timeout');
+  outcome record;
+begin
+  outcome := tsunagi_apply_v5($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11);
+  reply := outcome.reply;
+  pollers := outcome.pollers;
+
+  -- A transaction that notifies holds a server-wide lock through its flush. The next one has nothing to flush.
+  if outcome.channels is not null then
+    commit;
+    ignored := set_config('search_path', p_search_path, true);
+    for i in 1..cardinality(outcome.channels) loop
+      ignored := pg_notify(outcome.channels[i], outcome.sessions[i]::text);
+    end loop;
+  end if;
+  if reply is null or p_cursor is null then return; end if;
+
+  -- The read can wait for other commits, so it must not hold back this commit's locks or notifications.
+  commit;
+  ignored := set_config('search_path', p_search_path, true) || set_config('lock_timeout', wait_limit, true);
+  begin
+    -- A restore locks the entries first. Doing the same avoids deadlocks with it.
+    lock table tsunagi_entries in access share mode;
+    if to_regclass('tsunagi_entries') = p_entries then
+      select float8send(max(c.last)) || boolsend(bool_or(c.has_more) is true) || coalesce(string_agg(
+        float8send(c.version) || float8send(coalesce(c.stale_at, 0)) || float8send(coalesce(c.expires_at, 0))
+          || float8send(coalesce(c.owner, 0)) || int4send(length(c.key)) || int4send(coalesce(length(c.value), 0))
+          || c.key || coalesce(c.value, ''), ''), '')
+      into page from tsunagi_changes_v2($1, $2, $3, $4, p_serial, p_cursor, p_prefixes) c;
+    end if;
+  -- The commit stands. Without a page, the node reads the log again, and handles any error then.
+  exception when others then null;
+  end;
+end $$;
+end if;
+
 -- Sessions cannot outlive a part of their state. Ending them makes running nodes reload, and frees their locks.
 if not existing @> '{tsunagi_format,tsunagi_stores,tsunagi_entries,tsunagi_changes,tsunagi_sessions,tsunagi_versions}' or not exists (select from tsunagi_format) then
   insert into tsunagi_format select 1 where not exists (select from tsunagi_format);
@@ -893,7 +1082,7 @@ end if;
 
 -- Default privileges can expose new tables, for example to the roles of an HTTP API.
 for item in select distinct relname, grantee from pg_class, aclexplode(relacl)
-  where relnamespace = home and relname = any('{tsunagi_format,tsunagi_stores,tsunagi_entries,tsunagi_changes,tsunagi_sessions,tsunagi_versions,tsunagi_step,tsunagi_commit,tsunagi_heartbeat,tsunagi_receipts,tsunagi_apply_v2,tsunagi_commit_v2,tsunagi_changes_v2,tsunagi_apply_v3,tsunagi_commit_v3,tsunagi_heartbeat_v3,tsunagi_heartbeat_v4,tsunagi_cleanup_v4}') and relname <> all(existing)
+  where relnamespace = home and relname = any('{tsunagi_format,tsunagi_stores,tsunagi_entries,tsunagi_changes,tsunagi_sessions,tsunagi_versions,tsunagi_step,tsunagi_commit,tsunagi_heartbeat,tsunagi_receipts,tsunagi_apply_v2,tsunagi_commit_v2,tsunagi_changes_v2,tsunagi_apply_v3,tsunagi_commit_v3,tsunagi_heartbeat_v3,tsunagi_heartbeat_v4,tsunagi_cleanup_v4,tsunagi_apply_v5,tsunagi_commit_v5}') and relname <> all(existing)
     and grantee <> relowner
 loop
   execute format('revoke all on %I from %s', item.relname, case item.grantee when 0 then 'public' else item.grantee::regrole::text end);
@@ -911,7 +1100,7 @@ end loop;
 -- The roles that already use an installation keep working.
 for item in select distinct added.relname, added.relkind, grantee
   from pg_class added, pg_class entries, aclexplode(coalesce(entries.relacl, acldefault('r', entries.relowner)))
-  where added.relnamespace = home and added.relname = any('{tsunagi_format,tsunagi_stores,tsunagi_entries,tsunagi_changes,tsunagi_sessions,tsunagi_versions,tsunagi_step,tsunagi_commit,tsunagi_heartbeat,tsunagi_receipts,tsunagi_apply_v2,tsunagi_commit_v2,tsunagi_changes_v2,tsunagi_apply_v3,tsunagi_commit_v3,tsunagi_heartbeat_v3,tsunagi_heartbeat_v4,tsunagi_cleanup_v4}')
+  where added.relnamespace = home and added.relname = any('{tsunagi_format,tsunagi_stores,tsunagi_entries,tsunagi_changes,tsunagi_sessions,tsunagi_versions,tsunagi_step,tsunagi_commit,tsunagi_heartbeat,tsunagi_receipts,tsunagi_apply_v2,tsunagi_commit_v2,tsunagi_changes_v2,tsunagi_apply_v3,tsunagi_commit_v3,tsunagi_heartbeat_v3,tsunagi_heartbeat_v4,tsunagi_cleanup_v4,tsunagi_apply_v5,tsunagi_commit_v5}')
     and added.relname <> all(existing) and added.relkind <> 'c' and entries.oid = 'tsunagi_entries'::regclass
     and privilege_type = 'INSERT' and (grantee = entries.relowner or not entries.relrowsecurity)
 loop

@@ -132,13 +132,15 @@ where
   );
 
 -- commit
--- Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`.
+-- Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`, and
+-- the sessions that poll.
 select
   reply,
   channels::text,
-  sessions::text
+  sessions::text,
+  pollers
 from
-  "tsunagi".tsunagi_apply_v3 (
+  "tsunagi".tsunagi_apply_v5 (
     case
       when current_setting(
         case current_setting('transaction_isolation')
@@ -172,7 +174,8 @@ from
 -- Does the work of `commit` and `notify` in one request, if the installation has the procedure. The procedure commits
 -- while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous standby, which
 -- acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
-call "tsunagi".tsunagi_commit_v3 (
+-- `tsunagi_commit_v5` also takes a cursor and prefixes. Unless they are null, it then does the work of `changes`.
+call "tsunagi".tsunagi_commit_v5 (
   $1,
   $2,
   $3,
@@ -194,6 +197,10 @@ call "tsunagi".tsunagi_commit_v3 (
     ) <> ''
     and set_config('lock_timeout', '500ms', true) <> '' then '"tsunagi"'
   end,
+  $10,
+  $11,
+  null,
+  null,
   null
 );
 

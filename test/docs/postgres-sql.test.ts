@@ -40,7 +40,7 @@ it("postgres-statements.sql has a store's statements for a new installation", as
 --   1 / (... ::regclass = 12345::oid)::integer      divides by zero if a restore has replaced the tables
 --   current_setting('the isolation level must...')  fails if another client of a pooler has changed that level
 --   current_setting('statement_timeout')::integer   fails if there is a timeout, because the value then has a unit`
-  const features = { isParallel: true, avoidsLockedRows: true, separatesCleanup: true }
+  const features = { isParallel: true, avoidsLockedRows: true, separatesCleanup: true, readsBack: true }
   const statements = createStatements({ schema: DEFAULT_SCHEMA, entriesOid: 12345, ...features }, undefined)
   const rendered = Object.entries({
     ...statements,

@@ -53,6 +53,12 @@ export class StoreNodes {
       .map(([, { bytes }]) => decode(bytes) as string)
   }
 
+  /** The name of a session's node, or undefined if it is not listed. */
+  nameOf(sessionId: number): string | undefined {
+    const entry = this.#entries.get(NODE_PREFIX + sessionId)
+    return entry && (decode(entry.bytes) as string)
+  }
+
   /** Adds this node unless it is listed. Never rejects: after a failure, the next call tries again. */
   async announce(): Promise<void> {
     if (this.#isAnnouncing || this.isAnnounced) return

@@ -181,6 +181,8 @@ export const FEATURES: readonly string[] = [
   'store-differences',
   // An increment whose lifetime applies only to a new key.
   'store-increment-keeps-expiry',
+  // Wake-ups for stores on a server that cannot notify; see `engines/database/peer-wakeups.ts`.
+  'store-wakeups',
 ]
 
 /** Prefix of a feature that carries a value: the size of the largest message that the node accepts, in bytes. */

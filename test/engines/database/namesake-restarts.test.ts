@@ -80,6 +80,8 @@ for (const kind of [POSTGRES, REDIS]) {
           stores: server().url,
         })
       await using first = await start()
+      // Only a ready store has recorded its process.
+      await first.store(options).ready()
       await first.store(options).lock('job')
       await server().stop()
       await first.close()

@@ -47,7 +47,7 @@ describeServer(POSTGRES, 'a rewind', (server) => {
   it('to a dump that lacks the newest functions succeeds if pg_restore keeps the schema', async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
-    await db.sql`drop routine tsunagi.tsunagi_heartbeat_v4, tsunagi.tsunagi_cleanup_v4`
+    await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
     const backup = dump(db.url)
     await using node = await startStore(db.url)
     await node.store.increment('starts')

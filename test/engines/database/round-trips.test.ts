@@ -1,38 +1,23 @@
 /**
- * A commit and its read-back share a round trip.
+ * A commit and its read-back are one request.
  *
  * @module-tag long
  */
-import { execFile, execFileSync } from 'node:child_process'
 import { setImmediate } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import { crc32 } from 'node:zlib'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import { ChangeFeed } from '../../../src/engines/database/change-feed.ts'
-import type { Pipeline } from '../../../src/engines/database/driver.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
-import { PostgresConnection } from '../../../src/engines/database/postgres/postgres-connection.ts'
-import { redis } from '../../../src/engines/database/redis/index.ts'
-import { RedisConnection } from '../../../src/engines/database/redis/redis-connection.ts'
-import type { Session } from '../../../src/engines/database/session.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
-import { describeRelease, describeReleased, requireReleased } from '../../released/build.ts'
+import { runCommand } from '../../cli/support.ts'
+import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
-import { PostgresServer } from '../../support/postgres-server.ts'
-import { RedisServer } from '../../support/redis-server.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
-import { connect, createOwnedDatabase } from './postgres-admin.ts'
-import { describeServer, POSTGRES, REDIS, readyStores, type StoreCluster } from './servers.ts'
-import { StatementProxy } from './statement-proxy.ts'
+import { connect, countStart, createOwnedDatabase, describeClientVersion3 } from './postgres-admin.ts'
+import { connectionOf, describeServer, POSTGRES, QUIET, REDIS, readyStores, sessionOf } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
-
-/** No heartbeat runs automatically, so all traffic belongs to the test's writes. */
-const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
-
-const sessionOf = (store: Store) => storeInternals(store).core.engine.session as Session
 
 /**
  * Ends a store's reads, and prepares the statements of a write, which takes an extra round trip. It writes enough
@@ -73,37 +58,23 @@ function replyGate() {
   return { hold, arrived: arrived.promise, release: () => released.resolve() }
 }
 
-/** Lets the server lose a write between its commit and its read-back, and expects the node to notice. */
-async function expectLossDetected(nodes: StoreCluster, proxy: StatementProxy, rewind: () => Promise<unknown>) {
+/** Counts the round trips of a write, and of a read with `keep: 'none'`. */
+async function measure(url: string, poolSize = 3) {
+  await using proxy = await FaultyProxy.to(url)
+  const engine = postgres(proxy.url, { poolSize })
+  await using nodes = await readyStores([engine], QUIET)
   const [store] = nodes.stores
-  const session = sessionOf(store)
-  const [serial, gate] = [session.ref.acknowledged.commit, deferred()]
-
-  proxy.holdAfterNextRequest(gate.promise)
-  const write = store.put('k', 'lost')
-  await vi.waitUntil(() => session.ref.acknowledged.commit > serial, EVENTUALLY)
-  expect(store.peek('k')).toBe('saved')
-  await rewind()
-  gate.resolve()
-
-  await write
-  await session.retry(session.renew)
-  expect(nodes.cluster.nodes[0].conditions.has('store-rewound')).toBe(true)
-  expect(await store.get('k', { consistent: 'strict' })).toBe('saved')
-  await store.put('k', 'next')
-  expect(store.peek('k')).toBe('next')
-}
-
-/** Expects writes to be read back by a separate request. */
-async function expectNoPipeline(url: string, poolSize = 3): Promise<void> {
-  using pipeline = vi.spyOn(PostgresConnection.prototype, 'pipeline')
-  await using nodes = await readyStores([postgres(url, { poolSize })], QUIET)
-  const [store] = nodes.stores
+  const remote = nodes.cluster.nodes[0].store({ ...QUIET, name: 'remote', engine, keep: 'none' })
+  await warmUp(remote)
   await warmUp(store)
-  await store.put('k', 'new')
+  // Behind a pooler, the node's polls would add round trips at random.
+  using _polls = vi.spyOn(connectionOf(store), 'hasNotifications', 'get').mockReturnValue(true)
+  await Promise.all([store, remote].map((it) => it.get('k', { consistent: 'strict' })))
 
+  const write = await countRoundTrips(proxy, () => store.put('k', 'new'))
   expect(store.peek('k')).toBe('new')
-  expect(new Set(pipeline.mock.results.map(({ value }) => value))).toEqual(new Set([undefined]))
+  const read = await countRoundTrips(proxy, async () => expect(await remote.get('k')).toBe('saved'))
+  return { write, read, warnings: nodes.warnings.filter((text) => text.includes('store schema')) }
 }
 
 for (const kind of [POSTGRES, REDIS]) {
@@ -142,42 +113,70 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await count(4)).toBe(1)
     })
 
-    it("shares one further round trip with another node's write that arrives during its read-back", async () => {
+    it('needs no poll of its own if a poll was running when its reply arrived', async () => {
       await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
       const [store, other] = nodes.stores
       await warmUp(store)
-      const [readBack, poll] = [replyGate(), replyGate()]
-      let polls = 0
+      const [connection, poll] = [connectionOf(store), replyGate()]
+      const changes = connection.changes.bind(connection)
+      using polls = vi.spyOn(connection, 'changes').mockImplementation((...args) => poll.hold(changes(...args)))
+      using commits = vi.spyOn(connection, 'commit')
+      const seen: string[] = []
+      store.on('change', ({ key }) => void seen.push(`${key}`))
 
-      const { readBehind } = ChangeFeed.prototype
-      using readBacks = vi.spyOn(ChangeFeed.prototype, 'readBehind')
-      readBacks.mockImplementationOnce(function (this: ChangeFeed, pipeline, ...rest) {
-        const changes: Pipeline['changes'] = (...args) => readBack.hold(pipeline.changes(...args))
-        readBehind.call(this, { commit: pipeline.commit, changes }, ...rest)
-      })
-      const connection: Pipeline = (kind === POSTGRES ? PostgresConnection : RedisConnection).prototype
-      const { changes } = connection
-      using reads = vi.spyOn(connection, 'changes')
-      reads.mockImplementation(function (this: Pipeline, ...args) {
-        const page = changes.apply(this, args)
-        // A read-back passes a copy of the session's reference.
-        if (args[0] !== sessionOf(store).ref) return page
-        polls++
-        return poll.hold(page)
-      })
-
-      const write = store.put('k', 1)
-      await readBack.arrived
-      await other.put('other', 2)
+      await other.put('other', 1)
       await poll.arrived
-      readBack.release()
+      const write = store.put('k', 2)
+      await vi.waitUntil(() => commits.mock.settledResults[0]?.type === 'fulfilled', EVENTUALLY)
       await setImmediate()
       poll.release()
 
       await write
-      expect(store.peek('k')).toBe(1)
-      await expect.poll(() => store.peek('other'), EVENTUALLY).toBe(2)
-      expect(polls).toBe(1)
+      expect(seen).toEqual(['other', 'k'])
+      expect(polls).toHaveBeenCalledTimes(1)
+    })
+
+    it('does not apply its page if a poll has overtaken it', async () => {
+      await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
+      const [store, other] = nodes.stores
+      await warmUp(store)
+      const [connection, reply] = [connectionOf(store), replyGate()]
+      const commit = connection.commit.bind(connection)
+      using _commits = vi.spyOn(connection, 'commit').mockImplementationOnce((...args) => reply.hold(commit(...args)))
+      const seen: unknown[] = []
+      store.on('change', () => void seen.push(store.peek('k')))
+
+      const write = store.put('k', 1)
+      await reply.arrived
+      await other.put('k', 2)
+      await expect.poll(() => store.peek('k'), EVENTUALLY).toBe(2)
+      reply.release()
+      await write
+      expect(seen).toEqual([1, 2])
+    })
+
+    it('reads back the same rows as a poll', async () => {
+      await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
+      const [store, other] = nodes.stores
+      await warmUp(store)
+      using polls = vi.spyOn(connectionOf(store), 'changes')
+      const keys = ['plain', 'expiring', 'ephemeral', 'ü'.repeat(600), 'k']
+
+      await store.put('plain', Buffer.alloc(100_000, 'x'))
+      await store.put('expiring', 1, { ttl: 600_000, stale: 1000 })
+      await store.put('ephemeral', 'mine', { ephemeral: true })
+      await store.put(keys[3] as string, '')
+      await store.delete('k')
+      expect(polls).not.toHaveBeenCalled()
+
+      await other.get('k', { consistent: 'strict' })
+      const describe = (it: Store) =>
+        keys.map((key) => {
+          const entry = storeInternals(it).core.engine.read(key)
+          return entry && [entry.version, entry.bytes, entry.staleAt, entry.expiresAt, entry.owner]
+        })
+      expect(describe(store)).toEqual(describe(other))
+      expect(describe(store).map(Boolean)).toEqual([true, true, true, true, false])
     })
 
     it('reaches another node only through the change log, not in a notification', async () => {
@@ -238,13 +237,13 @@ describeServer(POSTGRES, 'a read-back', (server) => {
     await using nodes = await readyStores([postgres(`${server().url}?lock_timeout=0`), postgres(server().url)], QUIET)
     const [store, other] = nodes.stores
     await warmUp(store)
-    using pipeline = vi.spyOn(PostgresConnection.prototype, 'pipeline')
+    using commits = vi.spyOn(connectionOf(store), 'commit')
 
     const { blocked } = await sql.begin(async (transaction) => {
       await transaction`select pg_advisory_xact_lock(hashtext(${store.name}), ${(crc32('k') >>> 2) + 3})`
       const blocked = store.put('k', 'late')
       await vi.waitUntil(async () => (await sql`select from pg_locks where not granted`).length > 0, EVENTUALLY)
-      expect(pipeline.mock.results[0]?.value).toBeDefined()
+      expect(commits.mock.calls[0]?.[3]).toBeDefined()
 
       await other.put('other', 1)
       await expect.poll(() => store.peek('other'), EVENTUALLY).toBe(1)
@@ -254,102 +253,64 @@ describeServer(POSTGRES, 'a read-back', (server) => {
     expect(store.peek('k')).toBe('late')
   })
 
-  it('does not hide a restore that follows its commit', async () => {
+  it('does not fail or repeat its commit if it fails', async () => {
     await using db = await createOwnedDatabase(server())
-    await using proxy = await StatementProxy.to(db.url)
-    await using nodes = await readyStores([postgres(proxy.url)], QUIET)
-    await warmUp(nodes.stores[0])
-    const backup = execFileSync('pg_dump', ['-Fc', '--schema=tsunagi', db.url])
-
-    await expectLossDetected(nodes, proxy, () => {
-      const restoring = promisify(execFile)('pg_restore', ['--clean', '--single-transaction', '-d', db.url])
-      restoring.child.stdin?.on('error', () => {}).end(backup)
-      return restoring
+    await using nodes = await readyStores([postgres(db.url)], QUIET)
+    const [store] = nodes.stores
+    await warmUp(store)
+    const connection = connectionOf(store)
+    const commit = connection.commit.bind(connection)
+    using commits = vi.spyOn(connection, 'commit').mockImplementationOnce(async (...args) => {
+      await db.sql`alter function tsunagi.tsunagi_changes_v2 rename to hidden`
+      return commit(...args).finally(() => db.sql`alter function tsunagi.hidden rename to tsunagi_changes_v2`)
     })
+
+    expect([await store.increment('n'), store.peek('n')]).toEqual([1, 1])
+    expect(commits.mock.settledResults).toMatchObject([{ type: 'fulfilled', value: { page: undefined } }])
   })
 
-  it('does not hide a failover that follows its commit', async () => {
-    await using primary = await PostgresServer.start()
-    await using standby = await primary.standby()
-    await using proxy = await StatementProxy.to(primary.url)
-    const url = proxy.url.replace('/postgres?', `,127.0.0.1:${standby.port}/postgres?`)
-    await using nodes = await readyStores([postgres(url)], QUIET)
-    await warmUp(nodes.stores[0])
-    await using sql = connect(primary.url)
-    const caughtUp = () => sql`select from pg_stat_replication where flush_lsn >= pg_current_wal_flush_lsn()`
-    await vi.waitUntil(async () => (await caughtUp()).length > 0, EVENTUALLY)
-    await standby.stop()
-
-    await expectLossDetected(nodes, proxy, async () => {
-      await primary.kill()
-      await standby.resume()
-      await using promoted = connect(standby.url)
-      await promoted`select pg_promote()`
-    })
+  it('takes no round trip of its own if the pool has one connection', async () => {
+    expect(await measure(server().url, 1)).toEqual({ write: 1, read: 1, warnings: [] })
   })
 
-  it('is a separate request if the pool has one connection', () => expectNoPipeline(server().url, 1))
+  it('is a separate request for a role that cannot install the procedure, which is told once', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    const { text: setup } = await runCommand(['store', 'schema', '--role', db.app])
+    await db.sql.unsafe(setup)
+    await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
+
+    const advice = expect.stringContaining(`tsunagi store schema --schema tsunagi --role ${db.app}`)
+    expect(await measure(db.appUrl)).toEqual({ write: 2, read: 1, warnings: [advice] })
+    await db.sql.unsafe(setup)
+    expect(await measure(db.appUrl)).toEqual({ write: 1, read: 1, warnings: [] })
+  })
 
   describeTools('behind a pooler', ['pgbouncer'], () => {
-    it('is a separate request', async () => {
+    it('takes no round trip of its own', async () => {
       await using pooler = await startPgBouncer(server().port)
-      await expectNoPipeline(pooler.url)
+      expect(await measure(pooler.url)).toMatchObject({ write: 1, read: 1 })
+    })
+
+    it('is a separate request with a statement_timeout', async () => {
+      await using sql = connect(server().url)
+      await sql`alter role current_user set statement_timeout = '2min'`
+      await using pooler = await startPgBouncer(server().port)
+      const measuring = measure(pooler.url).finally(() => sql`alter role current_user reset statement_timeout`)
+      expect(await measuring).toMatchObject({ write: 2, read: 1 })
+    })
+
+    describeClientVersion3(() => {
+      it('takes no round trip of its own, but each statement takes two', async () => {
+        await using pooler = await startPgBouncer(server().port)
+        expect(await measure(pooler.url)).toMatchObject({ write: 2, read: 2 })
+      })
     })
   })
 
-  describeRelease('0.4.0', 'with version 3 of the client', () => {
-    it('is a separate request', async () => {
-      vi.doMock('postgres', () => ({ default: requireReleased('postgres', '0.4.0') }))
-      onTestFinished(() => void vi.doUnmock('postgres'))
-      await expectNoPipeline(server().url)
+  describeClientVersion3(() => {
+    it('takes no round trip of its own', async () => {
+      expect(await measure(server().url, 1)).toMatchObject({ write: 1, read: 1 })
     })
-  })
-})
-
-describeServer(REDIS, 'a read-back', (server) => {
-  it('is discarded if a poll has overtaken it', async () => {
-    await using nodes = await readyStores([redis(server().url), redis(server().url)], QUIET)
-    const [store, other] = nodes.stores
-    await warmUp(store)
-    const seen: unknown[] = []
-    store.on('change', () => void seen.push(store.peek('k')))
-    const [{ changes }, read, gate] = [RedisConnection.prototype, deferred(), deferred()]
-    using spy = vi.spyOn(RedisConnection.prototype, 'changes')
-    spy.mockImplementation(async function (this: RedisConnection, ...args) {
-      const page = await changes.apply(this, args)
-      if (args[0].id !== sessionOf(store).ref.id) return page
-      spy.mockImplementation(changes)
-      read.resolve()
-      return gate.promise.then(() => page)
-    })
-
-    const write = store.put('k', 1)
-    await read.promise
-    await other.put('k', 2)
-    await expect.poll(() => store.peek('k'), EVENTUALLY).toBe(2)
-    gate.resolve()
-    await write
-    expect(seen).toEqual([1, 2])
-  })
-
-  it('does not hide a restore that follows its commit and closes no connection', async () => {
-    await using primary = await RedisServer.start({ settings: { 'enable-debug-command': 'local' } })
-    await using proxy = await StatementProxy.to(primary.url)
-    await using nodes = await readyStores([redis(proxy.url)], QUIET)
-    await warmUp(nodes.stores[0])
-    await primary.command('save')
-
-    await expectLossDetected(nodes, proxy, () => primary.command('debug', 'reload', 'nosave'))
-  })
-
-  it('does not hide a failover that follows its commit', async () => {
-    await using primary = await RedisServer.start()
-    await using proxy = await StatementProxy.to(primary.url)
-    await using nodes = await readyStores([redis(proxy.url)], QUIET)
-    await warmUp(nodes.stores[0])
-    await using replica = await primary.replica()
-    await replica.command('replicaof', 'no', 'one')
-
-    await expectLossDetected(nodes, proxy, () => replica.replace(primary))
   })
 })

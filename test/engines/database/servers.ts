@@ -1,11 +1,14 @@
 import { randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
+import type { ServerConnection } from '../../../src/engines/database/driver.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
+import type { Session } from '../../../src/engines/database/session.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
 import type { LockHandle, Store, StoreOptions } from '../../../src/store/index.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
+import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster, type TestCluster } from '../../../src/testing/cluster.ts'
 import { missingForPostgres, PostgresServer } from '../../support/postgres-server.ts'
 import { RedisCluster } from '../../support/redis-cluster.ts'
@@ -71,6 +74,12 @@ export function describeServer<Server extends AsyncDisposable>(
 
 /** Short enough for tests to wait for a lease to expire. */
 export const FAST_LEASE = { heartbeat: 200, lease: 1200 }
+
+/** No heartbeat runs automatically, so all traffic belongs to the test's writes. */
+export const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
+
+export const sessionOf = (store: Store) => storeInternals(store).core.engine.session as Session
+export const connectionOf = (store: Store) => sessionOf(store).pool.connection as ServerConnection
 
 /** Nodes that have opened the same new store, and what they have logged. */
 export interface StoreCluster extends AsyncDisposable {

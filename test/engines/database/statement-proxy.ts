@@ -76,7 +76,6 @@ export class StatementProxy implements AsyncDisposable {
   readonly #sockets = new Set<Socket>()
   readonly #listener = createServer((client) => this.#forward(client))
   #armed: { readonly fault: StatementFault; skip: number } | undefined
-  #gate: Promise<unknown> | undefined
   /** Resolves when the messages that a fault has held back are delivered. */
   #delivered: Promise<unknown> = Promise.resolve()
 
@@ -101,11 +100,6 @@ export class StatementProxy implements AsyncDisposable {
   /** Applies a fault to the statement that follows the next `skip` ones. */
   arm(fault: StatementFault, skip: number): void {
     this.#armed = { fault, skip }
-  }
-
-  /** Forwards the next request, and holds back those that follow on its connection until a promise resolves. */
-  holdAfterNextRequest(until: Promise<unknown>): void {
-    this.#gate = until
   }
 
   /** Returns whether the fault has struck. */
@@ -134,13 +128,7 @@ export class StatementProxy implements AsyncDisposable {
       const fault = protocol.isStatement(message) ? this.#nextFault(texts.current) : undefined
       if (fault !== undefined) victim = { fault, index: requests, reply: [] }
       if (protocol.endsRequest(message)) requests++
-      if (fault?.when !== 'before') {
-        toServer.send(message)
-        if (this.#gate === undefined || !protocol.endsRequest(message)) return
-        void toServer.hold(this.#gate)
-        this.#gate = undefined
-        return
-      }
+      if (fault?.when !== 'before') return toServer.send(message)
 
       if (fault.action === 'cut' || fault.action === 'late') client.destroy()
       if (fault.action === 'delay' || fault.action === 'late') this.#delivered = toServer.hold()
@@ -199,8 +187,8 @@ class Outbox {
     this.#queue = this.#queue.then(() => this.#socket.write(message))
   }
 
-  hold(until?: Promise<unknown>): Promise<unknown> {
-    this.#queue = this.#queue.then(() => until ?? sleep(DELAY_MS))
+  hold(): Promise<unknown> {
+    this.#queue = this.#queue.then(() => sleep(DELAY_MS))
     return this.#queue
   }
 

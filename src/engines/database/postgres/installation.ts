@@ -3,6 +3,7 @@ import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
 import { CLEANUP_OBJECTS } from './cleanup.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
+import { READ_BACK_OBJECTS } from './read-back.ts'
 import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
 
 /** Runs a statement without parameters, and returns its rows. */
@@ -27,6 +28,8 @@ export interface Installation {
   readonly avoidsLockedRows: boolean
   /** Whether this role can also use the objects of `cleanup.ts`. */
   readonly separatesCleanup: boolean
+  /** Whether this role can also use the objects of `read-back.ts`. */
+  readonly readsBack: boolean
 }
 
 interface CatalogObject {
@@ -121,6 +124,7 @@ export async function openInstallation(
   const isParallel = canUse(PARALLEL_OBJECTS)
   const avoidsLockedRows = isParallel && canUse(LOCKED_ROW_OBJECTS)
   const separatesCleanup = avoidsLockedRows && canUse(CLEANUP_OBJECTS)
+  const readsBack = separatesCleanup && canUse(READ_BACK_OBJECTS)
   if (!isParallel) context.warn(`writes are slower, because this role can use only the SQL functions of 0.4.0: ${fix}`)
   else if (!avoidsLockedRows) {
     context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
@@ -128,9 +132,11 @@ export async function openInstallation(
     context.warn(
       `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.7.0: ${fix}`,
     )
+  } else if (!readsBack) {
+    context.warn(`writes take an extra round trip, because this role can use only the SQL functions of 1.0.0: ${fix}`)
   }
   const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0
-  return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup }
+  return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack }
 }
 
 /** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */

@@ -40,19 +40,23 @@ export const waitFor = (locks: string): string =>
 
 const SESSION_PARAMETERS =
   'p_store text, p_session bigint, p_joined bigint, p_last_heartbeat bigint, p_last_commit bigint'
-const COMMIT_PARAMETERS = `${SESSION_PARAMETERS},
+export const COMMIT_PARAMETERS = `${SESSION_PARAMETERS},
   p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid`
 
 const LIMIT_ROW_WAITS = `
   ignored := set_config('lock_timeout', p_row_timeout, true);`
 
-/** Version 3 differs only in its timeout for rows: see `locked-rows.ts`. */
-type Version = 'v2' | 'v3'
+const LIST_POLLER = `
+      elsif peer.follows and peer.id <> p_session and peer.channel = '${PARALLEL_SUFFIX}' then
+        pollers := concat_ws(',', pollers, peer.id);`
+
+/** Version 3 adds a timeout for rows (`locked-rows.ts`), and version 5 lists the sessions that poll (`read-back.ts`). */
+type Version = 'v2' | 'v3' | 'v5'
 
 /** Returns the statement that creates the function which applies a commit. */
 export const applyFunction = (version: Version): string => `create function tsunagi_apply_${version}(
-  ${COMMIT_PARAMETERS}${version === 'v3' ? ', p_row_timeout text' : ''},
-  out reply text, out channels text[], out sessions bigint[]
+  ${COMMIT_PARAMETERS}${version === 'v2' ? '' : ', p_row_timeout text'},
+  out reply text, out channels text[], out sessions bigint[]${version === 'v5' ? ', out pollers text' : ''}
 ) language plpgsql ${FUNCTION_SETTINGS} as $$
 declare
   ${COMMIT_VARIABLES}
@@ -97,7 +101,7 @@ begin
       is_logged := is_logged or peer.follows;
       if peer.follows and peer.id <> p_session and peer.channel <> '${PARALLEL_SUFFIX}' then
         channels := array_append(channels, peer.channel);
-        sessions := array_append(sessions, peer.id);
+        sessions := array_append(sessions, peer.id);${version === 'v5' ? LIST_POLLER : ''}
       end if;
     end loop;
   end if;
@@ -111,7 +115,7 @@ begin
       continue when not pg_try_advisory_xact_lock(${versionLock('first_version')});
       exit when first_version = state.base + pg_sequence_last_value('tsunagi_versions');
     end loop;
-  end if;${version === 'v3' ? LIMIT_ROW_WAITS : ''}
+  end if;${version === 'v2' ? '' : LIMIT_ROW_WAITS}
   ${runSteps(`coalesce(case when next_version is null then first_version end, ${NEXT_VERSION})`)}
 
   reply := array_to_string(results, ',');
@@ -121,7 +125,7 @@ begin
 end $$;`
 
 /** Returns the statement that creates the procedure which applies a commit, and then notifies. */
-export const commitProcedure = (version: Version): string => `create procedure tsunagi_commit_${version}(
+export const commitProcedure = (version: 'v2' | 'v3'): string => `create procedure tsunagi_commit_${version}(
   ${COMMIT_PARAMETERS}${version === 'v3' ? ', p_row_timeout text' : ''},
   p_search_path text, inout reply text
 ) language plpgsql as $$

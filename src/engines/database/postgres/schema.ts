@@ -4,6 +4,7 @@ import { CLEANUP_OBJECTS } from './cleanup.ts'
 import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
+import { READ_BACK_OBJECTS } from './read-back.ts'
 
 export const DEFAULT_SCHEMA = 'tsunagi'
 
@@ -44,7 +45,13 @@ export const REQUIRED_OBJECTS = {
   tsunagi_heartbeat: HEARTBEAT_FUNCTION,
 }
 
-export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS, ...LOCKED_ROW_OBJECTS, ...CLEANUP_OBJECTS }
+export const OBJECTS = {
+  ...REQUIRED_OBJECTS,
+  ...PARALLEL_OBJECTS,
+  ...LOCKED_ROW_OBJECTS,
+  ...CLEANUP_OBJECTS,
+  ...READ_BACK_OBJECTS,
+}
 
 /** The SQLSTATE of the warning with which the setup names the roles that lack access. */
 export const REVOKED_STATE = '01T01'

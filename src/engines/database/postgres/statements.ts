@@ -36,7 +36,10 @@ export interface Statements {
   readonly heartbeat: string
   /** Session without its last commit, and a `CleanupPosition`. Undefined if the heartbeat cleans up. */
   readonly cleanup: string | undefined
-  /** Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`. */
+  /**
+   * Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`, and
+   * the sessions that poll.
+   */
   readonly commit: string
   /** Channels and sessions. */
   readonly notify: string
@@ -44,6 +47,8 @@ export interface Statements {
    * Does the work of `commit` and `notify` in one request, if the installation has the procedure. The procedure commits
    * while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous standby, which
    * acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
+   *
+   * `tsunagi_commit_v5` also takes a cursor and prefixes. Unless they are null, it then does the work of `changes`.
    */
   readonly commitAndNotify: string | undefined
   /** Returns a statement that waits until these rows are unlocked, without taking any of the store's locks. */
@@ -73,7 +78,7 @@ export interface Statements {
 
 /** @param lockTimeout a value for the server's `lock_timeout`, which replaces both default timeouts */
 export function createStatements(installation: Installation, lockTimeout: string | undefined): Statements {
-  const { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup } = installation
+  const { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack } = installation
   const prefix = `${identifier(schema)}.`
   const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
   const searchPath = literal(identifier(schema))
@@ -88,7 +93,7 @@ export function createStatements(installation: Installation, lockTimeout: string
   const isConfigured = `${limitsWaits} and set_config('search_path', ${searchPath}, true) <> ''`
   const canCall = `${isSameTable} and ${isConfigured}`
 
-  const version = avoidsLockedRows ? 'v3' : 'v2'
+  const version = readsBack ? 'v5' : avoidsLockedRows ? 'v3' : 'v2'
   const constants = `${entriesOid}::oid${avoidsLockedRows ? `, ${rowTimeout}` : ''}`
   const heartbeat = `tsunagi_heartbeat${separatesCleanup ? '_v4' : avoidsLockedRows ? '_v3' : ''}`
 
@@ -146,14 +151,15 @@ export function createStatements(installation: Installation, lockTimeout: string
           and server_start = pg_postmaster_start_time())`
       : undefined,
     commit: isParallel
-      ? `select reply, channels::text, sessions::text from ${prefix}tsunagi_apply_${version}(
+      ? `select reply, channels::text, sessions::text${readsBack ? ', pollers' : ''} from ${prefix}tsunagi_apply_${version}(
         case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${constants})`
       : `select ${prefix}tsunagi_commit($1, $2, $3, $6, $7::text::${prefix}tsunagi_step[], $8, $9)
         from ${oneRow} where ${canCall} and exists (select from ${sessions} s where ${isSession} and ${isIntact})`,
     notify: 'select pg_notify(channel, id) from unnest($1::text::text[], $2::text::text[]) woken (channel, id)',
     commitAndNotify: isParallel
       ? `call ${prefix}tsunagi_commit_${version}($1, $2, $3, $4, $5, $6, $7, $8, $9, ${constants},
-        case when current_setting('statement_timeout')::integer = 0 and ${limitsWaits} then ${searchPath} end, null)`
+        case when current_setting('statement_timeout')::integer = 0 and ${limitsWaits} then ${searchPath} end,
+        ${readsBack ? '$10, $11, null, null, null' : 'null'})`
       : undefined,
     awaitRows: (store, ids) => `do ${literal(awaitRowsBlock(entries, limitsWaits, store, ids))}`,
     singlePut: `

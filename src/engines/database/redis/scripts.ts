@@ -18,6 +18,38 @@ local function isBehind(own, heartbeat, cursor)
     or (cursor > own.cursor and redis.call('ZCOUNT', KEYS[1] .. ':changes', version, version) == 0)
 end`
 
+/** The log is read in small chunks, because Redis copies each row into the script, and rows can be large. */
+const CHUNK_ROWS = 16
+
+/** Reads a page of the log. The arguments from `first` on are the acknowledged heartbeat, the cursor and the prefixes. */
+const READ_LOG = `${IS_BEHIND}
+local function readLog(first)
+  local log, stored = KEYS[1] .. ':changes', redis.call('HGET', KEYS[1] .. ':sessions', ARGV[1])
+  local own, cursor = stored and cmsgpack.unpack(stored), tonumber(ARGV[first + 1])
+  if not own or own.joined ~= tonumber(ARGV[2]) or isBehind(own, tonumber(ARGV[first]), cursor) then return false end
+
+  local start, rows, count, bytes = redis.call('ZCOUNT', log, '-inf', ARGV[first + 1]), {}, 0, 0
+  repeat
+    local chunk = redis.call('ZRANGE', log, start + count, start + count + ${CHUNK_ROWS - 1})
+    for _, row in ipairs(chunk) do
+      local keyBytes = struct.unpack('>I4', row, 5)
+      local version = struct.unpack('>d', row, 9 + keyBytes)
+      if version ~= cursor and (count >= ${PAGE_ROWS} or bytes >= ${PAGE_BYTES}) then
+        return { rows, string.format('%d', cursor), 1 }
+      end
+
+      cursor, count, bytes = version, count + 1, bytes + #row
+      for i = first + 2, #ARGV do
+        if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
+          rows[#rows + 1] = row
+          break
+        end
+      end
+    end
+  until #chunk < ${CHUNK_ROWS}
+  return { rows, string.format('%d', cursor), 0 }
+end`
+
 const COMMON = `
 local meta = KEYS[1]
 local entries = meta .. ':entries'
@@ -59,12 +91,18 @@ local function logChange(key, record)
   redis.call('ZADD', log, decimal(version), struct.pack('>I4I4', ordinal, #key) .. key .. record)
 end
 
+-- Returns the sessions that have no channel, or to whose channel this user may not publish.
 local function notify()
-  if ordinal == 0 then return end
+  local pollers = {}
+  if ordinal == 0 then return pollers end
   for _, id in ipairs(redis.call('HKEYS', sessions)) do
     local channel = id ~= session and (wakesAll or woken[id]) and redis.call('HGET', meta, 'channel:' .. id)
-    if channel then redis.pcall(string.find(channel, '${SHARDED_SUFFIX}$') and 'SPUBLISH' or 'PUBLISH', channel, id) end
+    if channel then
+      local publish = string.find(channel, '${SHARDED_SUFFIX}$') and 'SPUBLISH' or 'PUBLISH'
+      if channel == '' or type(redis.pcall(publish, channel, id)) == 'table' then pollers[#pollers + 1] = id end
+    end
   end
+  return pollers
 end
 
 local function read(key)
@@ -82,8 +120,11 @@ local function remove(key, old)
   logChange(key, struct.pack(HEADER, version, 0, isLive(old.expiresAt) and 0 or old.expiresAt, 0))
 end`
 
-/** Arguments: the session, its `joined`, the commit's serial, the packed steps, and the acknowledged commit. */
-const COMMIT_BODY = `${WRITING}
+/**
+ * Arguments: the session, its `joined`, the commit's serial, the packed steps, the acknowledged commit, and optionally
+ * those of `readLog`. Returns the results, alone or followed by the page and the sessions that could not be woken.
+ */
+const COMMIT_BODY = `${WRITING}${READ_LOG}
 local function write(key, old, value, staleAt, expiresAt, owner)
   local record = struct.pack(HEADER, version, staleAt, expiresAt, owner) .. value
   redis.call('HSET', entries, key, record)
@@ -156,8 +197,12 @@ end
 
 local joined = table.concat(results, ',')
 redis.call('HSET', meta, 'version', decimal(version), 'commit:' .. session, ARGV[3] .. ' ' .. joined)
-notify()
-return joined`
+local pollers, page = notify(), false
+if ARGV[6] then
+  local isRead, reply = pcall(readLog, 6)
+  page = isRead and reply
+end
+return (page or #pollers > 0) and { joined, page, pollers } or joined`
 
 /** Arguments: the session, the request as JSON, and the prefixes. Returns 0 after a rewind, or an error's message. */
 const HEARTBEAT_BODY = `${WRITING}${IS_BEHIND}
@@ -284,35 +329,10 @@ for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
 end
 return rows`
 
-/** The log is read in small chunks, because Redis copies each row into the script, and rows can be large. */
-const CHUNK_ROWS = 16
-
-/** Arguments: the session, its `joined`, the cursor, the acknowledged heartbeat, and the prefixes. */
-const CHANGES = `#!lua flags=no-writes${IS_BEHIND}
-local log, stored = KEYS[1] .. ':changes', redis.call('HGET', KEYS[1] .. ':sessions', ARGV[1])
-local own = stored and cmsgpack.unpack(stored)
-if not own or own.joined ~= tonumber(ARGV[2]) or isBehind(own, tonumber(ARGV[4]), tonumber(ARGV[3])) then return false end
-
-local start, rows, cursor, count, bytes = redis.call('ZCOUNT', log, '-inf', ARGV[3]), {}, tonumber(ARGV[3]), 0, 0
-repeat
-  local chunk = redis.call('ZRANGE', log, start + count, start + count + ${CHUNK_ROWS - 1})
-  for _, row in ipairs(chunk) do
-    local keyBytes = struct.unpack('>I4', row, 5)
-    local version = struct.unpack('>d', row, 9 + keyBytes)
-    if version ~= cursor and (count >= ${PAGE_ROWS} or bytes >= ${PAGE_BYTES}) then
-      return { rows, string.format('%d', cursor), 1 }
-    end
-
-    cursor, count, bytes = version, count + 1, bytes + #row
-    for i = 5, #ARGV do
-      if #ARGV[i] <= keyBytes and string.sub(row, 9, 8 + #ARGV[i]) == ARGV[i] then
-        rows[#rows + 1] = row
-        break
-      end
-    end
-  end
-until #chunk < ${CHUNK_ROWS}
-return { rows, string.format('%d', cursor), 0 }`
+/** Arguments: the session, its `joined`, its acknowledged commit, and those of `readLog`. */
+const CHANGES = `#!lua flags=no-writes${READ_LOG}
+local lastCommit = string.match(redis.call('HGET', KEYS[1], 'commit:' .. ARGV[1]) or '0', '^%d+')
+return tonumber(lastCommit) >= tonumber(ARGV[3]) and readLog(4)`
 
 /**
  * Redis never rolls a script back, so a script with a shebang is refused as a whole if the server is out of memory.
