@@ -53,7 +53,7 @@ export class ReadBacks {
 }
 
 /** If the server has refused a read, passing that on would tell the caller that the write was not applied. */
-function toWriteError(cause: unknown): unknown {
+export function toWriteError(cause: unknown): unknown {
   if (!isRefusal(cause)) return cause
   const message = `a write may have taken effect, but could not be read back: ${errorMessage(cause)}`
   return new TsunagiError('ERR_TIMEOUT', message, { cause })

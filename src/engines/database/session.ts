@@ -74,6 +74,8 @@ export class Session implements SessionLease {
   #serial = 0
   #floor = 0
   #lastCommitted = 0
+  /** The highest version that this node committed or applied before it last noticed a rewind. */
+  #lastBeforeRewind = 0
   /** The connection of the last successful heartbeat. */
   #verified: ServerConnection | undefined
   /** Whether a lost session has yet to be ended on the server. */
@@ -145,7 +147,14 @@ export class Session implements SessionLease {
   committed(ref: SessionRef, serial: number, version: number, versionBefore: number): void {
     ref.acknowledged.commit = serial
     this.#lastCommitted = Math.max(this.#lastCommitted, version)
-    if (version <= versionBefore && ref === this.ref) this.#lose('rewound')
+    // The reply can arrive after a heartbeat has revealed the rewind.
+    if (ref !== this.ref) this.#lastBeforeRewind = Math.max(this.#lastBeforeRewind, version)
+    else if (version <= versionBefore) this.#lose('rewound')
+  }
+
+  /** Whether a version was issued before the last rewind that this node has noticed, and so may have been lost. */
+  predatesRewind(version: number): boolean {
+    return version <= this.#lastBeforeRewind
   }
 
   start(): void {
@@ -311,6 +320,7 @@ export class Session implements SessionLease {
   #lose(loss: SessionLoss): void {
     this.ref = { ...this.ref, joined: 0, acknowledged: { heartbeat: 0, commit: 0 } }
     this.#floor = Math.max(this.#floor, this.lastVersion + 1)
+    if (loss === 'rewound') this.#lastBeforeRewind = this.lastVersion
     this.#verified = undefined
     this.#mustEnd = true
     this.#listener.lost(loss)

@@ -9,7 +9,9 @@ import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
 import { isWrite, LEASE_PREFIX, Op, type WriteStep } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
+import { confirmSurvival } from './lost-writes.ts'
 import { ReadBacks } from './read-backs.ts'
+import type { Reads } from './reads.ts'
 import { within } from './request-queue.ts'
 import type { Session } from './session.ts'
 
@@ -18,13 +20,15 @@ export class Writes {
   readonly #session: Session
   readonly #commits: Commits
   readonly #feed: ChangeFeed
+  readonly #reads: Reads
   readonly #readBacks: ReadBacks
   readonly #failures: WriteFailures
 
-  constructor(session: Session, commits: Commits, feed: ChangeFeed) {
+  constructor(session: Session, commits: Commits, feed: ChangeFeed, reads: Reads) {
     this.#session = session
     this.#commits = commits
     this.#feed = feed
+    this.#reads = reads
     this.#readBacks = new ReadBacks(feed)
     this.#failures = new WriteFailures(session.context)
     addAbortCallback(session.signal, () => this.#failures.end())
@@ -78,7 +82,10 @@ export class Writes {
     return counterOf(steps, await this.#run(steps, options))
   }
 
-  /** Commits a command, and waits until this node has applied it if it follows one of the written keys. */
+  /**
+   * Commits a command, and waits until this node has applied it if it follows one of the written keys. It rejects if the
+   * server has rewound meanwhile, and may have lost the command.
+   */
   async #run(steps: readonly WriteStep[], options: SubmitOptions): Promise<readonly string[]> {
     const { clock, options: defaults } = this.#session.context
     const startedAt = clock.now()
@@ -93,10 +100,15 @@ export class Writes {
     if (this.#failures.isFailing && hasStoredData(steps, results)) this.#failures.end()
 
     const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
-    if (followed.length === 0) return results
+    const version = Number(results[steps.lastIndexOf(BEGIN)])
+    if (followed.length === 0 && !this.#session.predatesRewind(version)) return results
 
-    let readBack: Promise<void> | undefined
-    const applied = () => (readBack ??= this.#readBacks.wait(Number(results[steps.lastIndexOf(BEGIN)]), followed))
+    const readBack = async (): Promise<void> => {
+      if (followed.length > 0) await this.#readBacks.wait(version, followed)
+      if (this.#session.predatesRewind(version)) await confirmSurvival(this.#session, this.#reads, steps, results)
+    }
+    let reading: Promise<void> | undefined
+    const applied = () => (reading ??= readBack())
     let elapsedMs = clock.now() - startedAt
     await this.#feed.whileLoading(options, () => {
       const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - elapsedMs)
