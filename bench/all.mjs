@@ -29,6 +29,7 @@ const COMMANDS = {
   'write-cost': 'node cost.mjs --only writes',
   commits: 'node store/postgres-commits.mjs',
   snapshot: 'node store/postgres-snapshot.mjs',
+  pooler: 'node store/pooler.mjs',
   'engine-writes': 'node store/engine-writes.mjs',
   'default-writes': 'node store/default-writes.mjs',
   servers: 'node store/server-engines.mjs',

@@ -1,7 +1,7 @@
 // Private PostgreSQL and Redis servers on loopback, which sync every commit to disk.
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
+import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './stage.mjs'
@@ -9,16 +9,16 @@ import { freePort } from './stage.mjs'
 /** @typedef {{ url: string, pid: number, restart(): Promise<void>, stop(): Promise<void> }} Server */
 
 const POSTGRES_PROGRAMS = '/usr/lib/postgresql'
+/** PostgreSQL and PgBouncer refuse to run as root. */
+const AS_OWNER =
+  process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : ['env']
 
 /** @returns {Promise<Server>} */
 export async function startPostgres() {
   const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
   const version = Math.max(...readdirSync(POSTGRES_PROGRAMS).map(Number))
-  // PostgreSQL refuses to run as root.
-  const asOwner =
-    process.getuid?.() === 0 ? ['setpriv', '--reuid=postgres', '--regid=postgres', '--clear-groups'] : ['env']
   const command = (/** @type {string} */ name) => [
-    ...asOwner,
+    ...AS_OWNER,
     `${POSTGRES_PROGRAMS}/${version}/bin/${name}`,
     '-D',
     'data',
@@ -29,6 +29,24 @@ export async function startPostgres() {
   execFileSync(file, args, { cwd: directory })
   const settings = ['-h', '127.0.0.1', '-p', `${port}`, '-k', '', '-N', '200']
   return start([...command('postgres'), ...settings], directory, `postgres://bench@127.0.0.1:${port}/postgres`)
+}
+
+/** Starts PgBouncer in transaction mode. @param {Server} database @returns {Promise<Server>} */
+export async function startPgBouncer(database) {
+  const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
+  const settings = [
+    '[databases]',
+    `* = host=127.0.0.1 port=${new URL(database.url).port} user=bench`,
+    '[pgbouncer]',
+    'listen_addr = 127.0.0.1',
+    `listen_port = ${port}`,
+    'unix_socket_dir =',
+    'auth_type = any',
+    'pool_mode = transaction',
+  ]
+  chmodSync(directory, 0o755)
+  writeFileSync(join(directory, 'pgbouncer.ini'), settings.join('\n'))
+  return start([...AS_OWNER, 'pgbouncer', 'pgbouncer.ini'], directory, `postgres://bench@127.0.0.1:${port}/postgres`)
 }
 
 /** @returns {Promise<Server>} */
@@ -72,7 +90,7 @@ async function start([file = '', ...args], directory, url) {
 
   await new Promise((resolve, reject) => {
     for (const output of [server.stdout, server.stderr])
-      output.on('data', (text) => /ready to accept/i.test(text) && resolve(text))
+      output.on('data', (text) => /ready to accept|process up/i.test(text) && resolve(text))
     exited.then(() => reject(new Error(`${url} did not start`)), reject)
   })
   const stop = async () => {
