@@ -3,6 +3,7 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { build, type Rolldown } from 'vite'
+import { releasedDirectory } from '../released/build.ts'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import type { NodeConfig, Requests } from './fixtures/node.ts'
@@ -29,6 +30,8 @@ export interface ClusterOptions {
   readonly keep?: 'none'
   /** All nodes have one name, so they share only the server. */
   readonly hasNamesakes?: boolean
+  /** The hosts that run the last release. */
+  readonly released?: readonly number[]
 }
 
 interface RunningNode {
@@ -151,7 +154,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   #spawn(host: number): void {
-    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false } = this.#options
+    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false, released } = this.#options
     const id = `n${host}-${++this.#starts}`
     const mesh = {
       ...(hasDirectory && { directory: this.#path('disk', host) }),
@@ -162,7 +165,7 @@ export class Cluster implements AsyncDisposable {
       name: nameOf(host),
       peers: this.hosts.filter((peer) => peer !== host).map(nameOf),
       hasNamesakes,
-      build: resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
+      build: released?.includes(host) ? releasedDirectory : resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
       historyDirectory: this.#directory,
       seed: this.#seed + this.#starts,
       stores: this.server?.url ?? mesh,

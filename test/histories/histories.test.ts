@@ -71,7 +71,7 @@ function defineTests(): void {
       })
     }
     if (setup.tool === undefined) define()
-    else describeTools('on a cluster', [setup.tool], define)
+    else describeTools(`with ${setup.tool}`, [setup.tool], define)
   }
 }
 

@@ -2,6 +2,7 @@ import { execFile } from 'node:child_process'
 import { appendFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { startPgBouncer } from '../engines/database/pgbouncer.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
 import { RedisCluster } from '../support/redis-cluster.ts'
@@ -75,6 +76,17 @@ export const startPostgres: StartServer = async (address, within) => {
         await run('psql', [...login, '-Xc', 'select pg_promote()', 'postgres'])
       }
     },
+  }
+}
+
+/** PostgreSQL behind PgBouncer in transaction mode, which keeps running while the server fails. */
+export const startPooledPostgres: StartServer = async (address, within) => {
+  const server = await startPostgres(address, within)
+  const pooler = await startPgBouncer(Number(new URL(server.url).port), address, within)
+  return {
+    ...server,
+    url: pooler.url,
+    remove: () => Promise.resolve(pooler[Symbol.asyncDispose]()).then(server.remove),
   }
 }
 

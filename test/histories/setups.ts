@@ -1,7 +1,7 @@
 import type { ClusterOptions } from './cluster.ts'
 import type { FaultName } from './faults.ts'
 import type { Guarantee } from './guarantees.ts'
-import { startNats, startPostgres, startRedis, startRedisCluster } from './servers.ts'
+import { startNats, startPooledPostgres, startPostgres, startRedis, startRedisCluster } from './servers.ts'
 
 export interface Setup extends ClusterOptions {
   readonly faults: readonly FaultName[]
@@ -33,6 +33,8 @@ const onCluster = (tool: 'redis-server' | 'valkey-server'): Setup => ({
   startServer: startRedisCluster(tool),
   faults: ['longPause', 'kill', ...SERVER_FAULTS, 'restartServer', ...SHARD_FAULTS],
 })
+/** 1.0.0 has no semaphores. */
+const besideRelease = { released: [1], workloads: onServer.workloads.filter((workload) => workload !== 'semaphore') }
 const namesakes = {
   ...linearizable,
   size: 2,
@@ -70,6 +72,10 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
   },
   'namesakes-postgres': { ...namesakes, startServer: startPostgres },
   'namesakes-redis': { ...namesakes, startServer: startRedis },
+  'pooled-postgres': { ...onPostgres, tool: 'pgbouncer', startServer: startPooledPostgres },
+  'pooled-postgres-keep-none': { ...onPostgres, tool: 'pgbouncer', startServer: startPooledPostgres, keep: 'none' },
+  'released-postgres': { ...onPostgres, ...besideRelease },
+  'released-redis': { ...onServer, ...besideRelease, startServer: startRedis },
   'sharded-redis': onCluster('redis-server'),
   'sharded-redis-keep-none': { ...onCluster('redis-server'), keep: 'none' },
   'sharded-valkey': onCluster('valkey-server'),

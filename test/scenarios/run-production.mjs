@@ -2,12 +2,12 @@
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { io as connect } from 'socket.io-client'
-import { startPostgres } from '../../bench/harness/servers.mjs'
+import { startPgBouncer, startPostgres } from '../../bench/harness/servers.mjs'
 import { until } from './clock.mjs'
 import { Orchestrator } from './process-managers.mjs'
 import { summarize } from './records/findings.mjs'
 import { request } from './requests.mjs'
-import { openScenario } from './scenario.mjs'
+import { openScenario, settings } from './scenario.mjs'
 
 const PROCESSES = 3
 const CLIENTS = 13
@@ -17,12 +17,18 @@ const DEREGISTRATION_MS = 300
 
 const { build, env, jobLog, log, finish } = await openScenario()
 const postgres = await startPostgres()
+const pooler = settings.name.endsWith('+pooler') ? await startPgBouncer(postgres) : undefined
 
 const output = []
 const orchestrator = new Orchestrator({
   build,
   program: 'server.mjs',
-  env: { ...env, HOST: '127.0.0.1', TSUNAGI_COOKIE: 'the-cookie-of-this-scenario', TSUNAGI_STORE: postgres.url },
+  env: {
+    ...env,
+    HOST: '127.0.0.1',
+    TSUNAGI_COOKIE: 'the-cookie-of-this-scenario',
+    TSUNAGI_STORE: (pooler ?? postgres).url,
+  },
   hasProbe: true,
   log(line) {
     log(line)
@@ -102,6 +108,7 @@ await Promise.all(users)
 await until(() => clients.every(({ paid }) => paid.length >= checkouts), 5000)
 for (const { socket } of clients) socket.close()
 for (const instance of [...orchestrator.inService]) await stop(instance)
+await pooler?.stop()
 await postgres.stop()
 
 const repeated = (items) => items.filter((item, i) => items.indexOf(item) !== i)

@@ -20,7 +20,7 @@ const scenariosByScript = {
   'year/run-cell.mjs': cells,
   'run-failure.mjs': failures,
   'run-deploy.mjs': deploys,
-  'run-production.mjs': { 'deploy/production': {} },
+  'run-production.mjs': { 'deploy/production': {}, 'deploy/production+pooler': {} },
   'recipes/run-recipe.mjs': recipeScenarios,
   '../kubernetes/run-rollout.mjs': rollouts,
 }
@@ -104,7 +104,7 @@ const old = oldPath !== undefined && selected.some(isUpgrade) ? install(oldPath)
 function missingFor(name) {
   const has = (...tools) => process.getuid() === 0 && tools.every((tool) => spawnSync('which', [tool]).status === 0)
   if (isUpgrade(name) && old === undefined) return 'scripts/released-setup.sh, or --old PACKAGE'
-  if (name === 'deploy/production' && !existsSync('/usr/lib/postgresql')) return 'scripts/services-setup.sh'
+  if (name.startsWith('deploy/production') && !existsSync('/usr/lib/postgresql')) return 'scripts/services-setup.sh'
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (isCut(name) && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
