@@ -108,6 +108,7 @@ export const sidebar: Section[] = [
       { text: 'Rolling deploys and shutdown', link: '/operate/shutdown' },
       { text: 'Stop a broken rollout', link: '/operate/bootstrap' },
       { text: 'PostgreSQL and Redis', link: '/operate/postgres-and-redis' },
+      { text: 'Poolers and hosted databases', link: '/operate/hosted-databases' },
       { text: 'Redis Cluster', link: '/operate/redis-cluster' },
       { text: 'Database passwords', link: '/operate/passwords' },
       { text: 'Disks and members', link: '/operate/disks-and-members' },
