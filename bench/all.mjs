@@ -31,6 +31,7 @@ const COMMANDS = {
   snapshot: 'node store/postgres-snapshot.mjs',
   pooler: 'node store/pooler.mjs',
   'engine-writes': 'node store/engine-writes.mjs',
+  'redis-cluster': 'node store/redis-cluster.mjs',
   'default-writes': 'node store/default-writes.mjs',
   servers: 'node store/server-engines.mjs',
   'server-recovery': 'node store/server-recovery.mjs',

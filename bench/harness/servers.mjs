@@ -49,8 +49,8 @@ export async function startPgBouncer(database) {
   return start([...AS_OWNER, 'pgbouncer', 'pgbouncer.ini'], directory, `postgres://bench@127.0.0.1:${port}/postgres`)
 }
 
-/** @returns {Promise<Server>} */
-export async function startRedis() {
+/** @param {string[]} more further arguments @returns {Promise<Server>} */
+export async function startRedis(more = []) {
   const [directory, port] = [mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), await freePort()]
   const settings = [
     '--bind',
@@ -64,7 +64,7 @@ export async function startRedis() {
     '--appendfsync',
     'always',
   ]
-  return start(['redis-server', ...settings], directory, `redis://127.0.0.1:${port}`)
+  return start(['redis-server', ...settings, ...more], directory, `redis://127.0.0.1:${port}`)
 }
 
 /** @param {number} pid @returns {number} */
