@@ -30,6 +30,7 @@ describeTools('a tracing agent', ['psql', 'redis-server'], () => {
       cpSync(join(top, 'test/agents/programs'), project.path, { recursive: true })
       postgres = await PostgresServer.start()
       redis = await RedisServer.start()
+      await redis.command('acl', 'setuser', 'shop', 'on', `>${SECRET}`, '~*', '&*', '+@all')
 
       const quiet = ['--ignore-scripts', '--no-audit', '--no-fund', '--loglevel=error']
       const packed = await run('npm', ['pack', ...quiet, '--pack-destination', project.path], { cwd: top })
@@ -46,12 +47,14 @@ describeTools('a tracing agent', ['psql', 'redis-server'], () => {
 
     /** Returns everything that the agent exported, and the names of the spans of an idle node. */
     async function observe(engine: 'mesh' | 'postgres' | 'redis', ...args: string[]) {
+      // The store's password must not leak either.
+      const redisLogin = redis.url.replace('//', `//shop:${SECRET}@`)
       const env = {
         ERL_EPMD_PORT: String(await freePort()),
         POSTGRES_URL: postgres.url,
         REDIS_URL: redis.url,
         SECRET,
-        TSUNAGI_STORE: { mesh: '', postgres: postgres.url, redis: redis.url }[engine],
+        TSUNAGI_STORE: { mesh: '', postgres: postgres.url, redis: redisLogin }[engine],
       }
       const options = { cwd: project.path, env, maxBuffer: 2 ** 26, timeout: 150_000 }
       const { stdout } = await run(process.execPath, ['app.mjs', ...args], options)
