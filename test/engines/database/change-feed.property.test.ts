@@ -11,7 +11,7 @@ import type { Change, Entry } from '../../../src/store/engine/engine.ts'
 import { ROLE_PREFIX } from '../../../src/store/engine/role-rules.ts'
 import { FrozenValues } from '../../../src/store/engine/stored-entry.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-import type { Random } from '../../support/random.ts'
+import { Random } from '../../support/random.ts'
 import { randomRuns } from '../../support/random-runs.ts'
 
 const KEYS = ['a:', 'b:', ROLE_PREFIX, NODE_PREFIX, LEASE_PREFIX].flatMap((prefix) => [`${prefix}1`, `${prefix}2`])
@@ -147,6 +147,62 @@ it("a node's copy and its listeners end up with the server's entries, however mu
       expect(versionsOf(seen)).toEqual(versionsOf(feed.table))
     }
   }
+})
+
+it('pages that come with commits, however late, report each change once and in order', async () => {
+  for (const random of randomRuns(8)) {
+    const server = new Server(random)
+    const { feed, changes } = openFeed(server, 'all')
+    await catchUp(feed, server)
+    const loadedAt = feed.cursor
+    changes.length = 0
+    const inFlight: (() => void)[] = []
+
+    for (let i = 0; i < 60; i++) {
+      const read = feed.readBack()
+      server.commit()
+      const page = await server.changes(undefined, read.cursor, read.prefixes)
+      inFlight.push(() => read.offer(page))
+      if (random.chance(0.3)) void feed.poll()
+      while (random.chance(0.6)) inFlight.splice(random.below(inFlight.length), 1)[0]?.()
+    }
+    await catchUp(feed, server)
+
+    expectCopies(feed, server, ['a:', 'b:'])
+    const written = server.log.filter(({ key, version }) => version > loadedAt && VALUE_KEYS.includes(key))
+    const reported = changes.filter(({ key }) => VALUE_KEYS.includes(key))
+    expect(reported.map(({ key, version }) => [key, version.sequence])).toEqual(
+      written.map(({ key, version }) => [key, version]),
+    )
+  }
+})
+
+it('a page that a poll has overtaken is not applied unless it shows that the server still has the cursor', async () => {
+  const server = new Server(new Random(1))
+  const { feed } = openFeed(server, 'all')
+  await catchUp(feed, server)
+  const read = feed.readBack()
+  server.commit()
+  await catchUp(feed, server)
+  const { cursor } = feed
+
+  const row = {
+    key: 'a:new',
+    version: cursor + 1,
+    value: VALUE,
+    staleAt: undefined,
+    expiresAt: undefined,
+    owner: undefined,
+  }
+  read.offer({ rows: [row], cursor: row.version, hasMore: false })
+  expect([feed.cursor, feed.table.has('a:new')]).toEqual([cursor, false])
+
+  read.offer({
+    rows: [...server.log.filter(({ version }) => version === cursor), row],
+    cursor: row.version,
+    hasMore: false,
+  })
+  expect([feed.cursor, feed.table.has('a:new')]).toEqual([cursor + 1, true])
 })
 
 it('a node that keeps no values follows a prefix only while a mirror or a watch of it is open', async () => {
