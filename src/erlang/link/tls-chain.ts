@@ -1,0 +1,60 @@
+// Deno's TLS client (as of 2.9) cannot parse X.509 certificates older than version 3. If a server's chain contains
+// one, Deno only compares the issuers' names, and accepts forged signatures and expired certificates. Version 1 is what
+// `openssl x509 -req` writes without extensions, before OpenSSL 3.2. Such chains are therefore verified here.
+import { X509Certificate } from 'node:crypto'
+import type { DetailedPeerCertificate, TLSSocket } from 'node:tls'
+import { wallClock } from '../../base/timers.ts'
+import type { TlsSettings } from './tls-credentials.ts'
+
+/** Returns OpenSSL's error code if the runtime has accepted a dialed peer's chain that is not valid. */
+export function missedChainError(socket: TLSSocket, { certificates }: TlsSettings): string | undefined {
+  if (process.versions.deno === undefined) return undefined
+  const chain = peerChain(socket)
+  if (chain.length > 0 && chain.every(isVersion3)) return undefined
+
+  const trusted = certificates.filter(({ use }) => use === 'authority').map(({ fingerprint }) => fingerprint)
+  const now = wallClock()
+  for (const [index, certificate] of chain.entries()) {
+    if (now < Date.parse(certificate.validFrom)) return 'CERT_NOT_YET_VALID'
+    if (now > Date.parse(certificate.validTo)) return 'CERT_HAS_EXPIRED'
+    if (trusted.includes(certificate.fingerprint256)) return undefined
+
+    const issuer = chain[index + 1]
+    if (issuer === undefined || !(issuer.ca || trusted.includes(issuer.fingerprint256))) break
+    if (!isSignedBy(certificate, issuer)) break
+  }
+  return 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'
+}
+
+/** On Deno, this is everything that the peer sent, in order, followed by the trusted CA that the last one names. */
+function peerChain(socket: TLSSocket): X509Certificate[] {
+  const chain = new Set<DetailedPeerCertificate>()
+  for (let next = socket.getPeerCertificate(true); next?.raw && !chain.has(next); next = next.issuerCertificate) {
+    chain.add(next)
+  }
+  try {
+    return Array.from(chain, ({ raw }) => new X509Certificate(raw))
+  } catch {
+    // An empty chain is refused.
+    return []
+  }
+}
+
+function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+  try {
+    return certificate.verify(issuer.publicKey)
+  } catch {
+    // The peer chose the algorithm, which Deno may not support.
+    return false
+  }
+}
+
+/** `[0] INTEGER 2`, the first field of a version 3 certificate. Source: RFC 5280, section 4.1. */
+const VERSION_3 = Buffer.from('a003020102', 'hex')
+
+function isVersion3({ raw }: X509Certificate): boolean {
+  // The field is inside two DER sequences. A length above 127 is preceded by its size in bytes.
+  const skipHeader = (at: number): number => at + 2 + Math.max(0, raw.readUInt8(at + 1) - 0x80)
+  const start = skipHeader(skipHeader(0))
+  return raw.subarray(start, start + VERSION_3.length).equals(VERSION_3)
+}
