@@ -1,6 +1,6 @@
 /** @module-tag long */
 // Tests the package as users get it: packed, installed from the tarball, and run by a small program in each
-// environment.
+// environment. Bun and Deno are in test/runtimes.
 import { cpSync, mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -39,8 +39,6 @@ const packages = [
   'react@19',
   'react-dom@19',
   'pm2@7',
-  '@oven/bun-linux-x64',
-  '@deno/linux-x64-glibc',
 ]
 const tsc = 'npx tsc job.ts --strict --target es2022 --types node'
 const esbuild = 'npx esbuild --bundle --platform=node --minify --keep-names'
@@ -48,8 +46,6 @@ const swc = `
 const options = { minify: true, jsc: { target: 'es2022', minify: { compress: true, mangle: true } } }
 const { code } = require('@swc/core').transformFileSync('functions.mjs', options)
 require('node:fs').writeFileSync('built.mjs', code)`
-const bun = '../node_modules/@oven/bun-linux-x64/bin/bun'
-const deno = '../node_modules/@deno/linux-x64-glibc/deno'
 
 const environments: Readonly<Record<string, Environment>> = {
   'ES modules': { run: 'node job.mjs' },
@@ -116,10 +112,6 @@ const environments: Readonly<Record<string, Environment>> = {
   'pm2 start -i 3': { run: 'node pm2.mjs', once: true },
   'worker threads': { run: 'node thread.mjs', once: true },
   'no home directory': { run: 'node job.mjs', env: { HOME: '/nowhere', XDG_CONFIG_HOME: '/nowhere' } },
-  Bun: { run: `${bun} job.mjs` },
-  Deno: {
-    run: `${deno} run --allow-net --allow-env --allow-sys --allow-read --allow-write --node-modules-dir=manual job.mjs`,
-  },
 }
 
 const work = mkdtempSync(join(tmpdir(), 'tsunagi-environments-'))
