@@ -90,6 +90,7 @@ describeTools('a Redis password', ['redis-server'], () => {
       await expectNoSecret(cluster, node, errors)
     }
     password = async () => account.password
+    await expect.poll(read, EVENTUALLY).toBe(2)
     expect(await store.increment('n', 1, WAIT)).toBe(3)
     expect(cluster.lines('warn', 'the password function threw')).toHaveLength(1)
   })
