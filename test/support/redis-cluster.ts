@@ -6,6 +6,7 @@ const SLOTS = 16_384
 const SHARDS = 3
 /** Short enough for tests to wait for a failover. */
 const NODE_TIMEOUT_MS = 2000
+const MANUAL_FAILOVER_MS = 6000
 
 /** Options of {@link RedisCluster.start}. */
 export interface RedisClusterOptions extends Omit<RedisServerOptions, 'sentinel'> {
@@ -109,8 +110,12 @@ export class RedisCluster implements AsyncDisposable {
   /** Makes a primary and its replica swap roles, which loses no write. */
   async failOver(primary: RedisServer): Promise<void> {
     const replica = await this.replicaOf(primary)
-    await expectOk(replica, 'cluster', 'failover')
-    await replica.waitFor(/^master/, 'role')
+    // Redis abandons a manual failover after 5 s, for example if the primaries have recently voted on the same shard.
+    for (let abandonedAt = 0; !(await replica.command('role')).startsWith('master'); await sleep(100)) {
+      if (performance.now() < abandonedAt) continue
+      await replica.command('cluster', 'failover')
+      abandonedAt = performance.now() + MANUAL_FAILOVER_MS
+    }
     await this.settle()
   }
 
