@@ -8,13 +8,13 @@ vi.mock(import('../../../src/base/optional-package.ts'), { spy: true })
 
 it.each([
   ['3.4.0', 1],
-  ['3.4.3', 1],
-  ['3.4.4', 0],
+  ['3.4.4', 1],
+  ['3.4.5', 0],
   ['3.4.10', 0],
   ['4.0.0', 0],
   [undefined, 0],
 ])('version %s of the postgres package causes %i warnings', async (version, count) => {
   vi.mocked(installedVersion).mockReturnValue(version)
-  const warning = expect.stringMatching(new RegExp(`^version ${version} .*3\\.4\\.4`))
+  const warning = expect.stringMatching(new RegExp(`^version ${version} .*3\\.4\\.5`))
   expect(connectionWarnings(await readDatabase('postgres://u@h', {}))).toEqual(new Array(count).fill(warning))
 })

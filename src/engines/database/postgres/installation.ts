@@ -133,7 +133,8 @@ export async function openInstallation(
       `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.7.0: ${fix}`,
     )
   } else if (!readsBack) {
-    context.warn(`writes take an extra round trip, because this role can use only the SQL functions of 1.0.0: ${fix}`)
+    const effect = 'writes take an extra round trip, and wake no peers behind a pooler'
+    context.warn(`${effect}, because this role can use only the SQL functions of 1.0.0: ${fix}, and restart this node`)
   }
   const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0
   return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack }
