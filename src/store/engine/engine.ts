@@ -265,8 +265,8 @@ export interface EngineStatus {
   /** Connected nodes that have opened a store with this name but cannot share it, each with the reason. */
   readonly excluded?: readonly { readonly node: string; readonly reason: string }[] | undefined
   /**
-   * The external server that holds the values. `address` has no credentials. `id` is a random ID stored with the
-   * values, and is undefined until the first connection.
+   * The external server that holds the values. `address` has no credentials, and on a Redis Cluster ends with the
+   * store's shard. `id` is a random ID stored with the values, and is undefined until the first connection.
    */
   readonly server?: { readonly address: string; readonly id: string | undefined } | undefined
 }

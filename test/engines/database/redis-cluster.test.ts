@@ -310,6 +310,7 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
           JSON.parse((await runCommand(['status', node.name, '--json'], cluster)).text).problems
         const text = expect.stringContaining(`(shard ${servers.addressOf(primary)}) is unreachable`)
         await expect.poll(problems, EVENTUALLY).toMatchObject([{ kind: 'store', count: 3, text }])
+        expect(onFailed[0]?.status.server?.address, 'groups the problems').toContain(servers.addressOf(primary))
 
         await servers.recover()
         await Promise.all(onFailed.map((store) => store.put('k', 1, WAIT)))
