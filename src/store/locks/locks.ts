@@ -50,8 +50,8 @@ export class Locks {
     duration(timeout, 'timeout')
     const gracePeriod = checkGracePeriod(options.gracePeriod ?? this.#defaultGracePeriod, 'gracePeriod')
 
-    const onTimeout = (holder: string, waitedMs: number): void => {
-      recordLockTimeout(this.#conditions, this.#store, name, holder, waitedMs)
+    const onTimeout = (holder: string, waitedMs: number, holderCount: number): void => {
+      recordLockTimeout(this.#conditions, this.#store, name, waitedMs, blame(holder, holderCount))
     }
     const use = (handle: LockHandle): Promise<T> | T => {
       if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${this.#store} ${name}`)
@@ -92,20 +92,29 @@ export class Locks {
 }
 
 /** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
-function recordLockTimeout(
-  conditions: Conditions,
-  store: string,
-  lock: string,
-  holder: string,
-  timeoutMs: number,
-): void {
+function recordLockTimeout(conditions: Conditions, store: string, lock: string, timeoutMs: number, cause: Cause): void {
   conditions.reportFailure({
     kind: LOCK_TIMEOUTS,
     subject: `${store} ${lock}`,
     message: `waits for the lock ${lock} keep timing out`,
-    reason: `${holder} holds it`,
-    advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
+    ...cause,
     ...timeoutTiming(timeoutMs),
-    peer: holder,
   })
+}
+
+interface Cause {
+  readonly reason: string
+  readonly advice: string
+  readonly peer?: string
+}
+
+/** A full semaphore is not the fault of its oldest holder. */
+function blame(holder: string, holderCount: number): Cause {
+  if (holderCount > 1) {
+    const advice =
+      'Raise its `concurrency` or the `timeout`, or check that its holders finish. `tsunagi locks` lists them.'
+    return { reason: `${holderCount} callers hold it`, advice }
+  }
+  const advice = 'Check that the function that holds the lock finishes. Restarting its node releases the lock.'
+  return { reason: `${holder} holds it`, advice, peer: holder }
 }

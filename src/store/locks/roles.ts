@@ -68,7 +68,7 @@ export interface HoldOptions extends WaitOptions {
 interface HoldLimits extends HoldOptions {
   readonly timeout: number
   /** Called when the wait times out while a node holds the role. */
-  readonly onTimeout?: (holder: string, waitedMs: number) => void
+  readonly onTimeout?: (holder: string, waitedMs: number, holderCount: number) => void
   /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
   readonly awaitsRelease?: boolean
   /** Whether the application's own code runs under the role: see {@link Roles.stopApplication}. */
@@ -442,10 +442,14 @@ export class Roles {
       await Promise.race([request.granted, this.#core.engine.ready()])
     if (request.fence > 0) return
 
+    const { kind, name } = request
+    const reportTimeout = (waitedMs: number): void => {
+      const node = this.holder(kind, name)?.node
+      if (node !== undefined) onTimeout?.(node, waitedMs, this.#candidates.admittedCount(kind, name))
+    }
     const timeoutError = (): Error => {
-      const node = this.holder(request.kind, request.name)?.node
-      if (node !== undefined && timeout > 0) onTimeout?.(node, timeout)
-      const why = this.#explainWait(request, node)
+      if (timeout > 0) reportTimeout(timeout)
+      const why = this.#explainWait(request, this.holder(kind, name)?.node)
       return new TsunagiError(
         'ERR_TIMEOUT',
         `${request.description} was not acquired within ${Math.round(timeout)} ms: ${why}`,
@@ -458,8 +462,7 @@ export class Roles {
     try {
       await withTimeout({ clock, timeout: Math.max(0, leftMs) }, timeoutError, request.granted)
     } catch (error) {
-      const node = isTimeoutReason(error) ? this.holder(request.kind, request.name)?.node : undefined
-      if (node !== undefined) onTimeout?.(node, clock.now() - since)
+      if (isTimeoutReason(error)) reportTimeout(clock.now() - since)
       throw error
     }
   }

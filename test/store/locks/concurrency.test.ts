@@ -135,6 +135,19 @@ describe('the `concurrency` of a lock', () => {
     await left
   })
 
+  it('does not blame one holder when waits time out', async () => {
+    await using cluster = await startCluster(1)
+    const [node] = cluster.nodes
+    const take = (timeout: number) => node.store().lock('api', { concurrency: 2, timeout })
+    await using _first = await take(25_000)
+    await using _second = await take(25_000)
+    using reported = vi.spyOn(node.conditions, 'reportFailure')
+
+    await expect(take(200)).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    const advice = expect.stringContaining('Raise its `concurrency`')
+    expect(reported.mock.calls).toMatchObject([[{ reason: '2 callers hold it', advice }]])
+  })
+
   it('applies to each side of a partition, and to the whole cluster once it has healed', async () => {
     await using cluster = await startCluster(3, { logger: silentLogger, store: { heartbeat: 100 } })
     const [a, b, c] = cluster.nodes.map((node) => node.store()) as [Store, Store, Store]
