@@ -36,6 +36,8 @@ export interface ScopeState {
   readonly shows?: (group: Term) => boolean
   /** Whether the peer must not learn this node's members of a group. */
   readonly conceals?: (group: Term) => boolean
+  /** Whether the peer may still be starting its applications, so that a missing scope is likely to appear soon. */
+  readonly mayBeBooting?: () => boolean
   /** Called after a membership change has been applied completely. */
   changed(events: readonly PgEvent[]): void
   /** Called when {@link PeerScope.scope} changes. */
@@ -50,6 +52,8 @@ export interface LeftGroup {
   readonly empty: boolean
 }
 
+/** The longest delay between two polls for a missing scope, while the peer may be booting. */
+const BOOT_POLL_MS = 250
 /** Delay before resending the full member list to a peer whose send queue was full. */
 const RESYNC_DELAY_MS = 1000
 /**
@@ -64,7 +68,7 @@ const MAX_SYNCS_PER_WINDOW = 5
  * | state | next |
  * |---|---|
  * | asked by name: monitored by name, `discover` sent | its sync: known. DOWN (`noproc`): waiting |
- * | waiting, with backoff of up to 5 s | backoff expires: asked by name. Its `discover`: met |
+ * | waiting, with backoff of up to 5 s, or 250 ms during a boot | backoff expires: asked by name. Its `discover`: met |
  * | met: monitored by pid, has all our members, asked for its own | its sync: known. DOWN: waiting |
  * | known: both sides send changes | DOWN: waiting |
  *
@@ -244,7 +248,9 @@ export class PeerScope {
   }
 
   #scheduleProbe(): void {
-    this.#after(this.#backoff.next(), () => this.#probeName())
+    // The backoff keeps growing during a boot, so polling slows down as soon as the boot is over.
+    const delayMs = this.#backoff.next()
+    this.#after(this.#state.mayBeBooting?.() ? Math.min(delayMs, BOOT_POLL_MS) : delayMs, () => this.#probeName())
   }
 
   #after(ms: number, act: () => void): void {

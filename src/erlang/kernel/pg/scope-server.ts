@@ -36,6 +36,7 @@ export class ScopeServer {
   readonly #name: Atom
   readonly #core: NodeCore
   readonly #filter: Pick<ClusterGroups, 'shows' | 'conceals'>
+  readonly #mayBeBooting: ((link: Link) => boolean) | undefined
   readonly #process: ServiceProcess
   readonly #members = new Map<number | string, Member>()
   readonly #peers = new Map<Atom, PeerScope>()
@@ -49,8 +50,19 @@ export class ScopeServer {
   readonly #answered = new Callbacks<[peer?: Atom]>()
   #closed = false
 
-  /** @param finder only for hidden nodes @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
-  constructor(name: Atom, core: NodeCore, filter: Pick<ClusterGroups, 'shows' | 'conceals'>, finder?: NodeFinder) {
+  /**
+   * @param finder only for hidden nodes
+   * @param mayBeBooting selects the peers that are polled more often while they lack this scope
+   * @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`
+   */
+  constructor(
+    name: Atom,
+    core: NodeCore,
+    filter: Pick<ClusterGroups, 'shows' | 'conceals'>,
+    finder?: NodeFinder,
+    mayBeBooting?: (link: Link) => boolean,
+  ) {
+    this.#mayBeBooting = mayBeBooting
     this.#filter = filter
     this.#name = name
     this.#core = core
@@ -107,6 +119,7 @@ export class ScopeServer {
       pgMembers: limits.pgMembers,
       shows: (group) => this.#filter.shows(link.peer.name, this.#name.name, group),
       conceals: (group) => this.#filter.conceals(link.peer.name, this.#name.name, group),
+      mayBeBooting: () => this.#mayBeBooting?.(link) === true,
       changed: (events) => this.events.changed(events),
       scopeChanged: () => void this.#monitors?.choose(() => this.groups.localMemberships()),
     })

@@ -1,6 +1,9 @@
 import { describe, expect, it } from 'vitest'
+import { Callbacks } from '../../../../src/base/events.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'
+import type { ClusterGroups } from '../../../../src/erlang/kernel/mesh/cluster-groups.ts'
 import type { PgEvent } from '../../../../src/erlang/kernel/pg/groups.ts'
+import { PgScopeRegistry } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
 import { ScopeServer } from '../../../../src/erlang/kernel/pg/scope-server.ts'
 import { ourFlags } from '../../../../src/erlang/link/flags.ts'
 import type { Link } from '../../../../src/erlang/link/link.ts'
@@ -14,7 +17,7 @@ const NAME = atom('pg')
 const G = termKey('g')
 
 /** The part of a node that a scope needs, with links over a fake network. */
-function hostOf(node: FakeNode, peers: FakeNode[]): NodeCore {
+function hostOf(node: FakeNode, peers: FakeNode[], { ours = false } = {}): NodeCore {
   const linkTo = (peer: FakeNode): Link => {
     const send = (to: { readonly pid: Pid } | { readonly name: string }, message: Term): boolean =>
       node.system.send('pid' in to ? to.pid : { name: to.name, node: peer.name }, message)
@@ -36,7 +39,7 @@ function hostOf(node: FakeNode, peers: FakeNode[]): NodeCore {
     creation: 7,
     options,
     processes,
-    peers: { links: [...links.values()], linkTo: (name: typeof NAME) => links.get(name) },
+    peers: { links: [...links.values()], linkTo: (name: typeof NAME) => links.get(name), find: () => ({ ours }) },
   } as unknown as NodeCore
 }
 
@@ -49,6 +52,46 @@ function serve(node: FakeNode, peers: FakeNode[], events: PgEvent[] = []): Scope
   server.events = { changed: (list) => void events.push(...list), down() {} }
   return server
 }
+
+describe('polling for a scope that a peer lacks', () => {
+  /** Opens a scope on a connection of the given age. Returns a function that counts the polls in the next period. */
+  async function open(ageMs: number, ours = false): Promise<(periodMs: number) => Promise<number>> {
+    const network = new FakeNetwork()
+    const [a, b] = [network.node('a@host'), network.node('b@host')]
+    const core = hostOf(a, [b], { ours })
+    const filter = { shows: () => true, conceals: () => false, changed: new Callbacks() } as unknown as ClusterGroups
+    const registry = new PgScopeRegistry(core, filter, undefined)
+    for (const link of core.peers.links) registry.up(link)
+    a.clock.advance(ageMs)
+    registry.scope(NAME)
+    await settle()
+
+    const polls = () => a.sent.filter((name) => name === 'monitor').length
+    return async (periodMs) => {
+      const before = polls()
+      for (let ms = 0; ms < periodMs; ms += 50) {
+        a.clock.advance(50)
+        await settle()
+      }
+      return polls() - before
+    }
+  }
+
+  // The backoff's delays are random, and average 2.5 seconds.
+  it('happens every 250 ms for the first 30 seconds of a connection, and then backs off', async () => {
+    const pollsIn = await open(1000)
+    for (let ms = 1000; ms < 30_000; ms += 250) expect(await pollsIn(250)).toBeGreaterThan(0)
+    expect(await pollsIn(20_000)).toBeLessThan(40)
+  })
+
+  it('backs off from the start on an old connection', async () => {
+    expect(await (await open(30_000))(20_000)).toBeLessThan(40)
+  })
+
+  it('backs off from the start for a Tsunagi node, which announces its scopes', async () => {
+    expect(await (await open(0, true))(20_000)).toBeLessThan(40)
+  })
+})
 
 describe('the server of a scope', () => {
   it("keeps nothing after a thousand failed attempts to find a peer's scope", async () => {
