@@ -58,6 +58,46 @@ describeOtp(
       expect(await call(':missing')).toBe(':undefined')
     })
 
+    it('finds an instance that connected before it started, without waiting for a poll', async () => {
+      // Unlike a Tsunagi node, a hidden BEAM node never polls.
+      await using hidden = await scene.elixir({ hidden: true })
+      await using booting = await scene.elixir()
+      await compileElixir(booting, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+      await hidden.eval(`
+        defmodule :pricing, do: def(name, do: node())
+        {:ok, _} = :pg.start(:tsunagi)
+        :pg.join(:tsunagi, :pricing, spawn(fn -> Process.sleep(:infinity) end))
+        true = Node.connect(:"${booting.name}")`)
+
+      await booting.eval(
+        '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
+      )
+      expect(await booting.eval('Tsunagi.RPC.call(:pricing, :name, [], timeout: 10_000)')).toBe(
+        `{:ok, :"${hidden.name}"}`,
+      )
+    })
+
+    it('calls only the instance that the node option names', async () => {
+      const old = await startInstance(() => ({ quote: () => 'old' }))
+      await startInstance(() => ({ quote: () => 'new', discount: () => 'new' }))
+      const pinned = `[], node: :"${old.name}"`
+      for (let i = 0; i < 20; i++) expect(await call(`:quote, ${pinned}`)).toBe('{:ok, "old"}')
+      expect(await call(`:discount, ${pinned}`)).toBe(':undefined')
+
+      await old.close()
+      await sees(elixir, 'length(Tsunagi.RPC.instances(:pricing))', '1')
+      expect(await call(`:quote, ${pinned}, idempotent: true, timeout: 30`, '{error.reason, error.message}')).toBe(
+        `{:unavailable, "no connected node named ${old.name} exposes :pricing"}`,
+      )
+    })
+
+    it("keeps a binary's bytes recoverable, even if they are valid UTF-8", async () => {
+      const quote = (data: string | Uint8Array) => Buffer.from(data as Uint8Array)
+      await startInstance(() => ({ quote: quote as () => unknown }))
+      for (const bytes of ['<<0, 0, 0, 0>>', '<<239, 187, 191, 0>>', '<<0, 0, 128, 63>>'])
+        expect(await call(`:quote, [${bytes}]`)).toBe(`{:ok, ${bytes}}`)
+    })
+
     it('avoids a frozen instance after a timeout, until it responds again', async () => {
       await startInstance(() => ({ quote: () => 'healthy' }))
       await using frozen = await scene.elixir({ hidden: true })

@@ -9,6 +9,19 @@ defmodule Tsunagi.RPC do
 
   Each call goes to a random instance. It moves to another instance if the function provably did not run, and continues
   the current OpenTelemetry trace, if there is one. `call_actor/5` does the same for actors.
+
+  ## Telemetry
+
+  If the `:telemetry` application is running, each call is one `:telemetry.span/3`, which includes any failover:
+
+  | Event prefix | Metadata |
+  | --- | --- |
+  | `[:tsunagi, :rpc, :call]` | `module`, `function` |
+  | `[:tsunagi, :rpc, :call_actor]` | `class`, `id`, `method` |
+
+  The `:stop` event has a `duration` measurement in native time units. It adds `result` to the metadata, which is either
+  `:ok` or the error's `reason`, and `node`, which is the instance that produced the result, or `nil` if there was none.
+  A failed call also ends with `:stop`. The `:exception` event is for mistakes, such as an invalid option.
   """
 
   alias Tsunagi.RPC.Error
@@ -20,7 +33,8 @@ defmodule Tsunagi.RPC do
 
   @poll_interval_ms 25
 
-  @type option :: {:timeout, timeout} | {:idempotent, boolean}
+  @typedoc "An option of `call/4`."
+  @type option :: {:timeout, timeout} | {:idempotent, boolean} | {:node, node | nil}
 
   @doc "Returns the child specification of the processes that track instances and actor hosts. It takes no options."
   @spec child_spec(term) :: Supervisor.child_spec()
@@ -29,9 +43,15 @@ defmodule Tsunagi.RPC do
     %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [scopes, [strategy: :one_for_one]]}}
   end
 
-  # The application may run a scope itself.
   @doc false
-  def start_scope(scope), do: with({:error, {:already_started, _}} <- :pg.start_link(scope), do: :ignore)
+  def start_scope(scope) do
+    # The application may run a scope itself.
+    result = with {:error, {:already_started, _}} <- :pg.start_link(scope), do: :ignore
+
+    # A new scope announces itself only to visible nodes, so hidden ones would not find it until their next poll.
+    if pid = Process.whereis(scope), do: Enum.each(Node.list(:hidden), &send(pid, {:nodeup, &1}))
+    result
+  end
 
   @doc "Lists the connected nodes that accept calls to `module`."
   @spec instances(atom) :: [node]
@@ -57,10 +77,13 @@ defmodule Tsunagi.RPC do
     * `:timeout` - the total time in milliseconds, including the wait for an instance to appear. Default 5,000.
     * `:idempotent` - also retries if the instance stops or disconnects during the call, in which case the function may
       run twice. Default `false`.
+    * `:node` - calls only this instance, such as one from `instances/1`. The call waits until that node exposes
+      `module`, and never moves to another. Default `nil`, for any instance.
   """
   @spec call(atom, atom, [term], [option]) :: {:ok, term} | {:error, Error.t()}
   def call(module, function, args \\ [], options \\ []) when is_atom(module) and is_atom(function) and is_list(args) do
-    start(%{group: {@scope, module}, mfa: {module, function, args}}, options)
+    request = %{group: {@scope, module}, mfa: {module, function, args}}
+    span(:call, %{module: module, function: function}, fn -> start(request, options) end)
   end
 
   @doc "Like `call/4`, but returns the result or raises a `Tsunagi.RPC.Error`."
@@ -79,22 +102,42 @@ defmodule Tsunagi.RPC do
       #=> {:ok, 1}
 
   It takes the options of `call/4`, and `:meta`, a map for the host's interceptor. A host waits at most 15 seconds.
+  `:node` selects the host that receives the call, which forwards it if the actor lives on another node.
   """
   @spec call_actor(String.t(), String.t(), atom, [term], [option | {:meta, map}]) :: {:ok, term} | {:error, Error.t()}
   def call_actor(class, id, method, args \\ [], options \\ [])
       when is_binary(class) and is_binary(id) and is_atom(method) and is_list(args) do
     {meta, options} = Keyword.pop(options, :meta)
     message = if meta, do: {class, id, method, args, meta}, else: {class, id, method, args}
-    start(%{group: {@actor_scope, class}, message: message, label: "#{class}.#{method}"}, options)
+    request = %{group: {@actor_scope, class}, message: message, label: "#{class}.#{method}"}
+    span(:call_actor, %{class: class, id: id, method: method}, fn -> start(request, options) end)
+  end
+
+  defp span(event, metadata, call) do
+    run = fn ->
+      case call.() do
+        {:ok, value, node} -> {{:ok, value}, Map.merge(metadata, %{result: :ok, node: node})}
+        {:error, error} -> {{:error, error}, Map.merge(metadata, %{result: error.reason, node: error.node})}
+      end
+    end
+
+    # Before 1.4, `:telemetry` logs a warning for each event unless its application is running.
+    if Process.whereis(:telemetry_handler_table),
+      do: apply(:telemetry, :span, [[:tsunagi, :rpc, event], metadata, run]),
+      else: elem(run.(), 0)
   end
 
   defp start(request, options) do
-    options = Keyword.validate!(options, timeout: 5_000, idempotent: false)
-    dispatch(Map.merge(request, %{deadline: deadline(options[:timeout]), idempotent: options[:idempotent]}), [], nil)
+    options = Keyword.validate!(options, timeout: 5_000, idempotent: false, node: nil)
+    node = options[:node]
+    is_atom(node) || raise ArgumentError, "node: expected a node name as an atom, got #{inspect(node)}"
+
+    settings = %{deadline: deadline(options[:timeout]), idempotent: options[:idempotent], node: node}
+    dispatch(Map.merge(request, settings), [], nil)
   end
 
   defp dispatch(request, tried, last_error) do
-    instances = members(request.group)
+    instances = for node <- members(request.group), request.node in [nil, node], do: node
 
     case instances -- tried do
       [] when instances == [] -> await_instance(request, last_error)
@@ -124,7 +167,7 @@ defmodule Tsunagi.RPC do
   defp await_instance(%{group: {_, name}} = request, last_error) do
     case remaining_ms(request.deadline) do
       0 ->
-        {:error, if(may_have_run?(last_error), do: last_error, else: Error.unavailable(name))}
+        {:error, if(may_have_run?(last_error), do: last_error, else: Error.unavailable(name, request.node))}
 
       remaining ->
         Process.sleep(min(remaining, @poll_interval_ms))
@@ -147,14 +190,18 @@ defmodule Tsunagi.RPC do
   end
 
   defp invoke(%{mfa: {module, function, args} = mfa, deadline: deadline}, node) do
-    {:ok, Tsunagi.Trace.propagate(fn -> :erpc.call(node, module, function, args, remaining_ms(deadline)) end)}
+    {:ok, Tsunagi.Trace.propagate(fn -> :erpc.call(node, module, function, args, remaining_ms(deadline)) end), node}
   catch
     kind, reason -> {:error, Error.from_erpc(kind, reason, node, mfa)}
   end
 
   defp invoke(%{message: message, label: label, deadline: deadline}, node) do
     call = fn -> GenServer.call({:tsunagi_actors, node}, message, remaining_ms(deadline)) end
-    with {:error, fields} <- Tsunagi.Trace.propagate(call), do: {:error, Error.from_actor(fields, node)}
+
+    case Tsunagi.Trace.propagate(call) do
+      {:ok, value} -> {:ok, value, node}
+      {:error, fields} -> {:error, Error.from_actor(fields, node)}
+    end
   catch
     :exit, {reason, {GenServer, :call, _}} -> {:error, Error.from_exit(reason, node, label)}
   end

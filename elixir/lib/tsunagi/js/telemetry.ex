@@ -13,9 +13,9 @@ defmodule Tsunagi.JS.Telemetry do
   def stop({start, metadata}, result),
     do: emit(:stop, %{duration: System.monotonic_time() - start}, Map.put(metadata, :result, result))
 
-  # The pool has already loaded `:telemetry` if it is available.
+  # Before 1.4, `:telemetry` logs a warning for each event unless its application is running.
   defp emit(event, measurements, metadata) do
-    if function_exported?(:telemetry, :execute, 3),
+    if Process.whereis(:telemetry_handler_table),
       do: apply(:telemetry, :execute, [[:tsunagi, :js, :call, event], measurements, metadata])
 
     :ok

@@ -22,11 +22,12 @@ defmodule Tsunagi.RPC.Error do
         }
 
   @doc false
-  @spec unavailable(atom | String.t()) :: t
-  def unavailable(class) when is_binary(class),
-    do: %__MODULE__{reason: :unavailable, message: "no node hosts the actor class #{class}"}
-
-  def unavailable(module), do: %__MODULE__{reason: :unavailable, message: "no node exposes #{inspect(module)}"}
+  @spec unavailable(atom | String.t(), node | nil) :: t
+  def unavailable(name, node) do
+    subject = if node, do: "no connected node named #{node}", else: "no node"
+    offer = if is_binary(name), do: "hosts the actor class #{name}", else: "exposes #{inspect(name)}"
+    %__MODULE__{reason: :unavailable, message: "#{subject} #{offer}"}
+  end
 
   # Converts a host's error reply. A method can throw any code, so no code proves that the method did not run.
   @doc false
