@@ -34,6 +34,10 @@ defmodule Tsunagi.JS do
   hide fields. To choose the library, set `config :tsunagi, json_library: JSON`. If neither library is available, every
   field is sent.
 
+  A binary that happens to be valid UTF-8 arrives as a string. `Buffer.from(argument)` gives the original bytes either
+  way, so use it for data such as the result of `Nx.to_binary/1`. A struct that is backed by a NIF, such as an Explorer
+  data frame, holds only a reference to native memory, so export its data first.
+
   ## Calling Elixir from JavaScript
 
   With `handlers: %{"price" => &Shop.price/1}`, JavaScript code in the pool can call `await elixir.price("tea")`. It
@@ -46,9 +50,9 @@ defmodule Tsunagi.JS do
 
   ## Telemetry
 
-  If `:telemetry` is available, each call emits `[:tsunagi, :js, :call, :start]` and `[:tsunagi, :js, :call, :stop]`,
-  with `pool` and `function` metadata. The stop event has a `duration` measurement in native time units, and adds
-  `result` to the metadata: either `:ok` or the error's `reason`.
+  If the `:telemetry` application is running, each call emits `[:tsunagi, :js, :call, :start]` and
+  `[:tsunagi, :js, :call, :stop]`, with `pool` and `function` metadata. The stop event has a `duration` measurement in
+  native time units, and adds `result` to the metadata: either `:ok` or the error's `reason`.
   """
 
   alias Tsunagi.JS.{Error, Guard, Handlers, Inputs, Pool, Reader, Telemetry}
@@ -57,8 +61,10 @@ defmodule Tsunagi.JS do
   # requires recompilation.
   _ = Application.compile_env(:tsunagi, :nodejs)
 
+  @typedoc "A module, or a tuple of a module, an export name and any nested property names."
   @type function_path :: String.t() | tuple
 
+  @typedoc "An option of `start_link/1`."
   @type option ::
           {:path, Path.t()}
           | {:name, atom}
@@ -73,6 +79,7 @@ defmodule Tsunagi.JS do
           | {:node, Path.t()}
           | {:worker, Path.t()}
 
+  @typedoc "An option of `call/3` and `stream!/3`."
   @type call_option :: {:name, GenServer.server()} | {:timeout, timeout}
 
   @defaults [
@@ -166,6 +173,8 @@ defmodule Tsunagi.JS do
     * `:timeout` - the timeout in milliseconds, including time spent in the queue. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
 
+  Any other option is ignored, and the pool logs one warning for it.
+
   ## Examples
 
       Tsunagi.JS.call({"math", :add}, [1, 2])
@@ -209,25 +218,33 @@ defmodule Tsunagi.JS do
 
     * `:timeout` - how long to wait for each item, including the first, in milliseconds. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
+
+  Any other option is ignored, and the pool logs one warning for it.
   """
   @spec stream!(function_path, [term], [call_option]) :: Enumerable.t()
   def stream!(function, args \\ [], options \\ []) when is_list(args) do
-    pool = Keyword.get(options, :name, __MODULE__)
+    {pool, timeout} = call_options!(options, function)
     {frame, inputs} = encode(function, args, :stream)
-    Reader.stream(pool, function, frame, inputs, timeout!(options))
+    Reader.stream(pool, function, frame, inputs, timeout)
   end
 
   # With `:json`, the result is converted exactly as in a JSON round trip.
   @doc false
   @spec request(function_path, [term], [call_option], :terms | :json) :: {:ok, term} | {:error, Error.t()}
   def request(function, args, options, view) when is_list(args) do
-    pool = Keyword.get(options, :name, __MODULE__)
-    timeout = timeout!(options)
+    {pool, timeout} = call_options!(options, function)
 
     case encode(function, args, view) do
       {frame, inputs} when inputs == %{} -> call_pool(pool, function, frame, timeout)
       {frame, inputs} -> Reader.call(pool, function, frame, inputs, timeout)
     end
+  end
+
+  # Raising for an unknown option would break callers that pass their own options through.
+  defp call_options!(options, function) do
+    pool = Keyword.get(options, :name, __MODULE__)
+    for {name, _} <- options, name not in [:name, :timeout], do: Pool.unknown_option(pool, name, function)
+    {pool, timeout!(options)}
   end
 
   # The pool starts the timer, so an invalid value would crash it and fail every other call.

@@ -40,6 +40,21 @@ defmodule Tsunagi.JSTest do
       assert {:ok, 3} = {"functions.mjs", :add} |> JS.async([1, 2], name: context.name) |> Task.await()
     end
 
+    test "logs one warning for each unknown option, as does a stream", context do
+      log =
+        ExUnit.CaptureLog.capture_log(fn ->
+          calls = for _ <- 1..20, do: JS.async({"functions.mjs", :add}, [1, 2], name: context.name, timout: 1)
+          assert Enum.uniq(Task.await_many(calls, 30_000)) == [{:ok, 3}]
+          assert call(:add, [1, 2], context, timeout: 30_000) == {:ok, 3}
+
+          JS.stream!({"functions.mjs", :echo}, [[1]], name: context.name, bufer: 1)
+          :sys.get_state(context.name)
+        end)
+
+      assert Regex.scan(~r/unknown option (\S+) in a call to \{"functions.mjs", (\S+)\}/, log, capture: :all_but_first) ==
+               [[":timout", ":add"], [":bufer", ":echo"]]
+    end
+
     test "keeps text, bytes, numbers of any size, lists and maps", context do
       for value <- ["é", <<255, 0>>, 2 ** 80, -1.5, nil, true, [], [1, "a"], %{"a" => %{"b" => [1]}}] do
         assert call(:echo, [value], context) == {:ok, value}
