@@ -43,6 +43,9 @@ jobs:
     needs: npm
     runs-on: ubuntu-24.04
     timeout-minutes: 15
+    env:
+      # Only this environment depends on ExDoc.
+      MIX_ENV: docs
     steps:
       - uses: actions/checkout@v7
       - uses: erlef/setup-beam@v1
@@ -50,7 +53,10 @@ jobs:
           otp-version: '28'
           elixir-version: '1.19'
       - run: cp LICENSE elixir/
-      - run: mix hex.publish package --yes
+      - run: mix deps.get && mix docs --warnings-as-errors
+        working-directory: elixir
+      # This publishes the package to Hex, and its documentation to HexDocs.
+      - run: mix hex.publish --yes
         working-directory: elixir
         env:
           HEX_API_KEY: ${{ secrets.HEX_API_KEY }}
