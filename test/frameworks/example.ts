@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { expect, onTestFinished } from 'vitest'
@@ -26,12 +26,29 @@ export async function run(line: string, cwd: string, env?: NodeJS.ProcessEnv): P
   return child.output
 }
 
+/** Returns the variables for a cluster with its own EPMD and cookie file. */
+export async function newCluster(): Promise<NodeJS.ProcessEnv> {
+  const home = mkdtempSync(join(tmpdir(), 'tsunagi-home-'))
+  onTestFinished(() => rmSync(home, { recursive: true, force: true }))
+  return { HOME: home, TMPDIR: home, ERL_EPMD_PORT: String(await freePort()) }
+}
+
+/** Starts a server that listens on `$HOST` and `$PORT`. */
+export async function serve(line: string, cwd: string, env: NodeJS.ProcessEnv): Promise<Server> {
+  const port = await freePort()
+  return new Server(shell(line, cwd, { ...env, HOST: '127.0.0.1', PORT: String(port) }), port)
+}
+
 /** A copy of an application in `examples/` that depends on a Tsunagi tarball. */
 export class Example {
   readonly folder: string
+  readonly #name: string
+  readonly #tarball: string
 
   constructor(name: string, folder: string, tarball: string) {
     this.folder = folder
+    this.#name = name
+    this.#tarball = tarball
     const cwd = join(top, 'examples', name)
     const files = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard'], {
       cwd,
@@ -39,6 +56,21 @@ export class Example {
     })
     for (const file of files.trim().split('\n')) if (file !== '.npmrc') cpSync(join(cwd, file), join(folder, file))
     this.edit('package.json', (text) => text.replace('file:../..', `file:${tarball}`))
+  }
+
+  /** Returns an unedited copy with additional files, which reuses the installed packages. */
+  async copy(suffix: string, files: Record<string, string>): Promise<Example> {
+    const copy = new Example(this.#name, `${this.folder}-${suffix}`, this.#tarball)
+    await run(`cp -al node_modules ${copy.folder}`, this.folder)
+    copy.add(files)
+    return copy
+  }
+
+  add(files: Record<string, string>): void {
+    for (const [file, text] of Object.entries(files)) {
+      mkdirSync(dirname(join(this.folder, file)), { recursive: true })
+      writeFileSync(join(this.folder, file), text)
+    }
   }
 
   edit(file: string, change: (text: string) => string): void {
@@ -51,16 +83,21 @@ export class Example {
     return JSON.parse(readFileSync(join(this.folder, 'package.json'), 'utf8')).scripts[name].replace('exec ', '')
   }
 
-  /** Returns the variables for a cluster with its own EPMD and cookie file. */
-  async newCluster(): Promise<NodeJS.ProcessEnv> {
-    const home = mkdtempSync(join(tmpdir(), 'tsunagi-home-'))
-    onTestFinished(() => rmSync(home, { recursive: true, force: true }))
-    return { HOME: home, TMPDIR: home, ERL_EPMD_PORT: String(await freePort()) }
+  /** The invalid variable fails a build that starts a node. */
+  build(): Promise<string[]> {
+    return run(this.script('build'), this.folder, { TSUNAGI_BOOTSTRAP: 'invalid' })
   }
 
-  async serve(line: string, env: NodeJS.ProcessEnv): Promise<Server> {
-    const port = await freePort()
-    return new Server(shell(line, this.folder, { ...env, HOST: '127.0.0.1', PORT: String(port) }), port)
+  serve(line: string, env: NodeJS.ProcessEnv): Promise<Server> {
+    return serve(line, this.folder, env)
+  }
+
+  /** Starts a production server that is stopped after the test, and waits until it is ready. */
+  async start(env: NodeJS.ProcessEnv, flags = ''): Promise<Server> {
+    const server = await this.serve(`${this.script('start')} ${flags}`, env)
+    onTestFinished(() => server[Symbol.asyncDispose]())
+    await server.ready()
+    return server
   }
 }
 

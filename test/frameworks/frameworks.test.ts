@@ -9,7 +9,10 @@ import { json } from 'node:stream/consumers'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
 import { top } from '../docs/pages.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { Example, POLL, type Purchase, run, type Server } from './example.ts'
+import { describeBetterAuth } from './better-auth.ts'
+import { Example, newCluster, POLL, type Purchase, run, type Server } from './example.ts'
+import { describeNextCache } from './next-cache.ts'
+import { describeNuxtStorage } from './nuxt-storage.ts'
 
 const PNPM = 'pnpm@12.31.0'
 const TIMEOUT_MS = 600_000
@@ -49,7 +52,7 @@ function defineTests(): void {
     beforeAll(async () => {
       example = new Example(name, join(work, name), tarball)
       await run('npm install --no-audit --no-fund --prefer-offline', example.folder)
-      buildOutput = await build(example)
+      buildOutput = await example.build()
     }, TIMEOUT_MS)
 
     it('builds without a warning, a type error or a node', async () => {
@@ -58,7 +61,7 @@ function defineTests(): void {
     })
 
     it('hosts actors before its first request', async () => {
-      const env = await example.newCluster()
+      const env = await newCluster()
       await using _server = await example.serve(`${example.script('start')} ${startFlags}`, env)
       const caller = `
         const node = await (await import('tsunagi')).startNode({ cluster: 'shop' })
@@ -68,14 +71,14 @@ function defineTests(): void {
     })
 
     it('exits if its node cannot start', async () => {
-      const env = { ...(await example.newCluster()), TSUNAGI_BOOTSTRAP: 'invalid' }
+      const env = { ...(await newCluster()), TSUNAGI_BOOTSTRAP: 'invalid' }
       await using server = await example.serve(`${example.script('start')} ${startFlags}`, env)
       await server.process.waitForOutput(/TSUNAGI_BOOTSTRAP/)
       expect(await server.process.waitUntil(() => server.process.exit, 'to exit')).toEqual({ code: 1, signal: null })
     })
 
     it('exits on SIGTERM although the application has a timer', async () => {
-      const env = { ...(await example.newCluster()), NODE_OPTIONS: `--import=${OPEN_TIMER}` }
+      const env = { ...(await newCluster()), NODE_OPTIONS: `--import=${OPEN_TIMER}` }
       await using server = await example.serve(`${example.script('start')} ${startFlags}`, env)
       await server.ready()
       server.process.kill('SIGTERM')
@@ -83,7 +86,7 @@ function defineTests(): void {
     })
 
     it('keeps its data when the development server restarts', async () => {
-      const env = await example.newCluster()
+      const env = await newCluster()
       rmSync(join(example.folder, '.data'), { recursive: true, force: true })
       for (const count of oneTo(2)) {
         await using server = await example.serve(`${example.script('dev')} ${devFlags}`, env)
@@ -97,14 +100,18 @@ function defineTests(): void {
     })
 
     if (name === 'nextjs') {
+      describeNextCache(() => example, TIMEOUT_MS)
+
       it('renders a page, and warns on SIGTERM without NEXT_MANUAL_SIG_HANDLE', async () => {
-        await using server = await example.serve(`next start ${startFlags}`, await example.newCluster())
+        await using server = await example.serve(`next start ${startFlags}`, await newCluster())
         await server.ready()
         expect(await (await fetch(server.url)).text()).toContain('$4.50')
         server.process.kill('SIGTERM')
         await server.process.waitForOutput(/before leave\(\) had finished.*NEXT_MANUAL_SIG_HANDLE/)
       })
     }
+
+    if (name === 'nuxt') describeNuxtStorage(() => example, TIMEOUT_MS)
 
     // If `CI` is set, Nuxt terminates the old thread without running its `close` hook.
     it.each(name === 'nuxt' ? [{}, { CI: 'true' }] : [{}])(
@@ -118,7 +125,7 @@ function defineTests(): void {
         if (name === 'nuxt') writeFileSync(join(example.folder, 'server/api/events.get.ts'), EVENT_STREAM)
         rmSync(join(example.folder, '.data'), { recursive: true, force: true })
         await using server = await example.serve(`${example.script('dev')} ${devFlags}`, {
-          ...(await example.newCluster()),
+          ...(await newCluster()),
           ...more,
         })
         await server.ready()
@@ -146,6 +153,8 @@ function defineTests(): void {
     )
   })
 
+  describeBetterAuth(() => ({ work, tarball }), TIMEOUT_MS)
+
   it('builds and deploys Next.js in a pnpm workspace', { timeout: TIMEOUT_MS, retry: 0 }, async () => {
     const root = join(work, 'workspace')
     const example = new Example('nextjs', join(root, 'apps/web'), tarball)
@@ -156,19 +165,14 @@ function defineTests(): void {
       root,
     )
 
-    expect(warningsIn(await build(example))).toEqual([])
+    expect(warningsIn(await example.build())).toEqual([])
     await deploy(example, '-H $HOST')
   })
 }
 
-/** The invalid variable fails a build that starts a node. */
-function build(example: Example): Promise<string[]> {
-  return run(example.script('build'), example.folder, { TSUNAGI_BOOTSTRAP: 'invalid' })
-}
-
 /** Replaces both processes of a cluster whose data is only in memory, while each user keeps buying. */
 async function deploy(example: Example, flags: string): Promise<void> {
-  const env = await example.newCluster()
+  const env = await newCluster()
   const started: Server[] = []
   const serving: Server[] = []
   const purchases: (Purchase & { user: string })[] = []

@@ -1,0 +1,4 @@
+export default defineCachedEventHandler(
+  () => `Menu of ${new Date().toISOString()}`,
+  { name: 'menu', getKey: () => 'today', maxAge: 3600 },
+)

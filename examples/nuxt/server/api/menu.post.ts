@@ -1,0 +1,3 @@
+export default defineEventHandler(async () => {
+  await useStorage('cache').removeItem('nitro:handlers:menu:today.json')
+})

@@ -1,0 +1,237 @@
+// Tests the cache handlers of `examples/nextjs` in production servers. Every cached value has a random stamp, so two
+// responses are equal only if they come from the same render.
+import { randomUUID } from 'node:crypto'
+import { EventEmitter, once } from 'node:events'
+import { rmSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { type Example, newCluster, POLL, type Server } from './example.ts'
+
+const MAX_BYTES = 2 * 1024 * 1024
+const LONG_ID = `${'x'.repeat(5000)}%00`
+
+/** Routes for both of Next.js's caching models. */
+const COMMON_ROUTES = {
+  'app/api/fetch/route.js': `
+    export async function GET(request) {
+      const id = request.nextUrl.searchParams.get('id')
+      const options = { cache: 'force-cache', next: { tags: ['fetch'] } }
+      return new Response(await (await fetch(process.env.ORIGIN + '/' + encodeURIComponent(id), options)).text())
+    }`,
+  'app/api/revalidate/route.js': `
+    import { revalidatePath, revalidateTag } from 'next/cache'
+    export async function POST(request) {
+      const { tag, path } = await request.json()
+      if (tag) revalidateTag(tag, 'max')
+      else revalidatePath(path)
+      return new Response()
+    }`,
+  'app/api/status/route.js': `
+    export async function POST() {
+      const node = await globalThis.tsunagi
+      const { status, stats } = node.store({ name: 'next-cache', maxBytes: ${MAX_BYTES} })
+      return Response.json({ ...stats, ...status, isLoader: String(status.loader) === String(node.name) })
+    }`,
+}
+
+const page = (directive: string, stamp: string): string => `
+  import { cacheTag, unstable_cache } from 'next/cache'
+  export const generateStaticParams = () => [{ id: 'built' }]
+  async function load(id) {
+    ${directive}
+    const stamp = ${stamp}
+    if (id === 'slow') await fetch(process.env.ORIGIN + '/slow')
+    return stamp
+  }
+  export default async function Page({ params }) {
+    const { id } = await params
+    return <p title={id.startsWith('big') ? 'x'.repeat(100_000) : ''}>{await load(id)}</p>
+  }`
+
+const MODELS = {
+  'Cache Components': {
+    'app/item/[id]/page.js': page(`'use cache'; cacheTag('item')`, `'stamp:new:' + crypto.randomUUID()`),
+    'app/api/function/route.js': `
+      import { cacheTag } from 'next/cache'
+      async function load(id) {
+        'use cache'
+        cacheTag('function')
+        return 'stamp:' + crypto.randomUUID()
+      }
+      export const GET = async (request) => new Response(await load(request.nextUrl.searchParams.get('id')))`,
+  },
+  'the previous caching model': {
+    'app/item/[id]/page.js': page(
+      `await unstable_cache(async () => 1, [], { tags: ['item'] })()`,
+      `'stamp:old:' + crypto.randomUUID()`,
+    ),
+  },
+}
+type Model = keyof typeof MODELS
+
+const CASES: { model: Model; path: string; tag: string }[] = [
+  { model: 'Cache Components', path: '/item/tea', tag: 'item' },
+  { model: 'Cache Components', path: '/api/function', tag: 'function' },
+  { model: 'Cache Components', path: '/api/fetch', tag: 'fetch' },
+  { model: 'the previous caching model', path: '/item/tea', tag: 'item' },
+  { model: 'the previous caching model', path: '/api/fetch', tag: 'fetch' },
+]
+
+/** Next.js prints whole lines of minified code with an error. */
+const logOf = ({ process }: Server): string[] => process.output.map((line) => line.slice(0, 200))
+
+async function stampOf(server: Server, path: string): Promise<string> {
+  const response = await fetch(server.url + path)
+  const text = await response.text()
+  const [stamp] = /stamp:[\w:-]+/.exec(text) ?? []
+  expect({ status: response.status, stamp }, logOf(server).join('\n')).toEqual({
+    status: 200,
+    stamp: expect.any(String),
+  })
+  return stamp!
+}
+
+/** Waits until all servers return the same render. Next.js stores an entry, and revalidates, after it has responded. */
+async function sharedStamp(servers: Server[], path: string, outdated?: string): Promise<string> {
+  let stamps: string[] = []
+  await expect
+    .poll(async () => {
+      stamps = []
+      for (const server of [...servers, ...servers]) stamps.push(await stampOf(server, path))
+      return new Set(stamps).size === 1 && stamps[0] !== outdated ? 'shared' : stamps
+    }, POLL)
+    .toBe('shared')
+  return stamps[0]!
+}
+
+const post = (server: Server, route: string, body = {}): Promise<Response> =>
+  fetch(`${server.url}/api/${route}`, { method: 'POST', body: JSON.stringify(body) })
+
+const statusOf = async (server: Server) =>
+  (await (await post(server, 'status')).json()) as { isLoader: boolean; size: number; evicted: number }
+
+/** The API behind `fetch`. It holds requests for `/slow` until `release` is called. */
+async function startOrigin() {
+  const slow = new EventEmitter()
+  const [arrived, released] = [once(slow, 'arrived'), once(slow, 'released')]
+  const server = createServer(async ({ url }, response) => {
+    if (url === '/slow') {
+      slow.emit('arrived')
+      await released
+    }
+    response.end(`stamp:${randomUUID()}`)
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  onTestFinished(() => void server.close().closeAllConnections())
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
+  return { url, arrived, release: () => slow.emit('released') }
+}
+
+export function describeNextCache(installed: () => Example, timeout: number): void {
+  describe('the shared cache', () => {
+    const builds = {} as Record<Model, Example>
+
+    beforeAll(async () => {
+      for (const [index, model] of (Object.keys(MODELS) as Model[]).entries()) {
+        const example = await installed().copy(`cache-${index}`, { ...COMMON_ROUTES, ...MODELS[model] })
+        example.edit('lib/cache.ts', (text) => text.replace('128 * 1024 * 1024', String(MAX_BYTES)))
+        if (model !== 'Cache Components') {
+          example.edit('next.config.ts', (text) => text.replace(/(cacheComponents|partialPrefetching): true,/g, ''))
+          rmSync(join(example.folder, 'app/menu'), { recursive: true })
+        }
+        await example.build()
+        builds[model] = example
+      }
+    }, timeout)
+
+    async function startPair(model: Model) {
+      const origin = await startOrigin()
+      const env = { ...(await newCluster()), ORIGIN: origin.url }
+      const start = (example: Example) => example.start(env, '-H $HOST')
+      const servers = [await start(builds[model]), await start(builds[model])] as [Server, Server]
+      return { servers, origin, start }
+    }
+
+    it.each(Object.keys(MODELS) as Model[])('shares entries and their revalidation, with %s', async (model) => {
+      const { servers } = await startPair(model)
+      for (const { path, tag } of CASES.filter((it) => it.model === model)) {
+        let stamp = await sharedStamp(servers, path)
+        for (const server of servers) {
+          for (const target of [{ tag }, { path }]) {
+            await post(server, 'revalidate', target)
+            stamp = await sharedStamp(servers, path, stamp)
+          }
+        }
+        await sharedStamp(servers, path.startsWith('/api') ? `${path}?id=${LONG_ID}` : `/item/${LONG_ID}`)
+      }
+
+      // A page that the build prerendered is shared too, and outlives the revalidation of another page.
+      const built = await sharedStamp(servers, '/item/built')
+      const tea = await sharedStamp(servers, '/item/tea')
+      await post(servers[0], 'revalidate', { path: '/item/tea' })
+      await sharedStamp(servers, '/item/tea', tea)
+      expect(await sharedStamp(servers, '/item/built')).toBe(built)
+      expect(servers.flatMap(logOf).filter((line) => /error|⨯/i.test(line))).toEqual([])
+    })
+
+    it('discards a page that was being rendered during its revalidation', async () => {
+      const { servers, origin } = await startPair('the previous caching model')
+      const tea = await sharedStamp(servers, '/item/tea')
+      const rendering = stampOf(servers[0], '/item/slow')
+      await origin.arrived
+      await post(servers[1], 'revalidate', { tag: 'item' })
+      await sharedStamp(servers, '/item/tea', tea)
+      origin.release()
+      const outdated = await rendering
+      expect(await sharedStamp(servers, '/item/slow')).not.toBe(outdated)
+    })
+
+    it('evicts pages above its size limit', async () => {
+      const { servers } = await startPair('the previous caching model')
+      for (let id = 0; id < 30; id++) await sharedStamp(servers, `/item/big${id}`)
+      for (const server of servers) {
+        await expect.poll(async () => (await statusOf(server)).size, POLL).toBeLessThan(MAX_BYTES / 200_000)
+      }
+    })
+
+    it("never serves another build's page in a rolling deploy, and revalidates both builds", async () => {
+      const { servers: old, start } = await startPair('the previous caching model')
+      const path = '/item/tea'
+      const oldStamp = await sharedStamp(old, path)
+      const first = await start(builds['Cache Components'])
+      expect(await stampOf(first, path)).toMatch(/^stamp:new:/)
+      let newStamp = await sharedStamp([first], path)
+      expect(await sharedStamp(old, path)).toBe(oldStamp)
+
+      await post(first, 'revalidate', { tag: 'item' })
+      expect(await sharedStamp(old, path, oldStamp)).toMatch(/^stamp:old:/)
+      newStamp = await sharedStamp([first], path, newStamp)
+
+      await old[0][Symbol.asyncDispose]()
+      const second = await start(builds['Cache Components'])
+      await old[1][Symbol.asyncDispose]()
+      expect(await sharedStamp([second, first], path)).toBe(newStamp)
+    })
+
+    it('renders pages while the store does not respond, and shares them again afterwards', async () => {
+      const { servers } = await startPair('Cache Components')
+      const [loader, follower] = (await statusOf(servers[0])).isLoader ? servers : [servers[1], servers[0]]
+      const paths = CASES.filter(({ model }) => model === 'Cache Components').map(({ path }) => path)
+      const cached: string[] = []
+      for (const path of paths) cached.push(await sharedStamp(servers, path))
+
+      loader.process.kill('SIGSTOP')
+      try {
+        const rendered = await Promise.all(paths.map((path) => stampOf(follower, path)))
+        expect(rendered.filter((stamp) => cached.includes(stamp))).toEqual([])
+        await follower.process.waitForOutput(/Bypassing the cache/)
+        await post(follower, 'revalidate', { tag: 'item' })
+      } finally {
+        loader.process.kill('SIGCONT')
+      }
+      await sharedStamp(servers, '/item/tea', cached[0])
+    })
+  })
+}
