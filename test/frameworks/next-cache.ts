@@ -36,6 +36,7 @@ const COMMON_ROUTES = {
     }`,
 }
 
+/** With Cache Components, the fallback shell is empty, because the page awaits `params` outside `Suspense`. */
 const page = (directive: string, stamp: string): string => `
   import { cacheTag, unstable_cache } from 'next/cache'
   export const generateStaticParams = () => [{ id: 'built' }]
@@ -79,8 +80,8 @@ const CASES: { model: Model; path: string; tag: string }[] = [
   { model: 'the previous caching model', path: '/api/fetch', tag: 'fetch' },
 ]
 
-/** Next.js prints whole lines of minified code with an error. */
-const logOf = ({ process }: Server): string[] => process.output.map((line) => line.slice(0, 200))
+/** Omits stack frames, because Vitest stalls on a failure message that points into Next.js's bundles. */
+const logOf = ({ process }: Server): string[] => process.output.filter((line) => !/^\s+at /.test(line))
 
 async function stampOf(server: Server, path: string): Promise<string> {
   const response = await fetch(server.url + path)

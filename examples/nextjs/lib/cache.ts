@@ -38,13 +38,17 @@ export async function openCache(node: TsunagiNode) {
     }
   }
 
+  async function isStale(tags: string[], timestamp: number) {
+    const times = await slots.getMany<number>(tags.map(tagSlot), STRICT)
+    return times.some((time = 0) => time >= timestamp)
+  }
+
   async function read(key: string, moreTags: string[]) {
     const bytes = await entries.get<Buffer>(entryKey(key), STRICT)
     if (!bytes) return
     const entry: Entry = deserialize(bytes)
     const tags = [...entry.tags, ...moreTags]
-    const times = await slots.getMany<number>(tags.map(tagSlot), STRICT)
-    return times.some((time = 0) => time >= entry.timestamp) ? undefined : entry
+    return (await isStale(tags, entry.timestamp)) ? undefined : entry
   }
 
   // Stored objects are frozen, whereas Next.js edits the entries that it reads.
@@ -62,6 +66,7 @@ export async function openCache(node: TsunagiNode) {
     sharedCache: {
       get: (key: string, tags: string[]) => attempt(() => read(key, tags)),
       set: (key: string, entry: Entry) => attempt(() => write(key, entry)),
+      isStale: (tags: string[], at: number) => attempt(() => isStale(tags, at)),
       revalidate: (tags: string[]) => Promise.all(tags.map(revalidate)),
     },
   })
