@@ -431,7 +431,8 @@ export class Roles {
   }
 
   /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
-  async #wait(key: string, request: RoleRequest, { timeout, durability, onTimeout }: HoldLimits): Promise<void> {
+  async #wait(key: string, request: RoleRequest, limits: HoldLimits): Promise<void> {
+    const { concurrency, timeout, durability, onTimeout } = limits
     const { clock } = this.#core
     const since = clock.now()
     const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
@@ -449,7 +450,7 @@ export class Roles {
     }
     const timeoutError = (): Error => {
       if (timeout > 0) reportTimeout(timeout)
-      const why = this.#explainWait(request, this.holder(kind, name)?.node)
+      const why = this.#explainWait(request, this.holder(kind, name)?.node, concurrency)
       return new TsunagiError(
         'ERR_TIMEOUT',
         `${request.description} was not acquired within ${Math.round(timeout)} ms: ${why}`,
@@ -468,9 +469,10 @@ export class Roles {
   }
 
   /** Says why a request has not been granted. @param node the node of the oldest holder */
-  #explainWait(request: RoleRequest, node: string | undefined): string {
+  #explainWait(request: RoleRequest, node: string | undefined, concurrency = 1): string {
     const count = this.#candidates.admittedCount(request.kind, request.name)
-    if (count > 1) return `${count} callers hold it`
+    const limited = count < concurrency ? ', and a holder or an earlier waiter has a lower `concurrency`' : ''
+    if (count > 1) return `${count} callers hold it${limited}`
 
     const isUnreleased = ({ description, fence, isAborted }: RoleRequest): boolean =>
       description === request.description && fence > 0 && isAborted

@@ -144,8 +144,22 @@ describe('the `concurrency` of a lock', () => {
     using reported = vi.spyOn(node.conditions, 'reportFailure')
 
     await expect(take(200)).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
-    const advice = expect.stringContaining('Raise its `concurrency`')
+    const advice = expect.stringContaining('its holders finish')
     expect(reported.mock.calls).toMatchObject([[{ reason: '2 callers hold it', advice }]])
+  })
+
+  it('tells a reader that times out behind a waiting writer why the lock has no room', async () => {
+    await using cluster = await startCluster(1)
+    const store = cluster.nodes[0].store()
+    const read = (timeout: number) => store.lock('catalog', { concurrency: 1000, timeout })
+    const readers = [await read(25_000), await read(25_000)]
+    const written = store.lock('catalog', () => {})
+    await queued(store, 1)
+
+    await expect(read(0)).rejects.toThrow(
+      '2 callers hold it, and a holder or an earlier waiter has a lower `concurrency`',
+    )
+    await Promise.all([...readers.map(({ release }) => release()), written])
   })
 
   it('applies to each side of a partition, and to the whole cluster once it has healed', async () => {
