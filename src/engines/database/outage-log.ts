@@ -43,8 +43,12 @@ export class OutageLog {
     this.#failed.delete(sessionId)
   }
 
-  /** The server has answered a request. The line is a warning, because the default logger prints nothing less. */
-  answered(): void {
+  /**
+   * The server has answered a request. The line is a warning, because the default logger prints nothing less.
+   *
+   * @param server differs from this log's if another primary has taken over its shard
+   */
+  answered(server = this.server): void {
     if (this.#outage === undefined || this.#failed.size > 0) return
     const { since, hasEndedLeases } = this.#outage
     this.#outage = undefined
@@ -53,6 +57,6 @@ export class OutageLog {
     const effect = hasEndedLeases
       ? '. This node has lost its locks, so its singletons, services and actors restart'
       : ''
-    this.#logger.warn({ server: this.server }, `${this.server} is available again after ${seconds} s${effect}`)
+    this.#logger.warn({ server }, `${server} is available again after ${seconds} s${effect}`)
   }
 }

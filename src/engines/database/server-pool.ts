@@ -179,7 +179,7 @@ export class ServerPool {
       const succeed = (result: T): void => {
         if (!attempt.requests.delete(request)) return
         this.failure = undefined
-        if (this.outage.isOngoing && !this.#isShardReconnecting()) this.outage.answered()
+        if (this.outage.isOngoing && !this.#isShardReconnecting()) this.outage.answered(this.address)
         resolve(result)
       }
       const fail = (error: unknown): void => {

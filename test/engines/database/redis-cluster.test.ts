@@ -269,7 +269,7 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
           .poll(outage, EVENTUALLY)
           .toEqual([
             expect.stringContaining(`${shard} is unreachable`),
-            expect.stringContaining(`${shard} is available again`),
+            expect.stringContaining(`${servers.url} (shard ${servers.addressOf(replica)}) is available again`),
           ])
         expect(outage()[0], 'no attempt has waited for its timeout').not.toContain('does not respond')
         expect(signal.aborted).toBe(false)

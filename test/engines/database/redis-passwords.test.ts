@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { inspect } from 'node:util'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { openDashboard } from '../../../src/observe/dashboard.ts'
@@ -63,7 +63,7 @@ async function expectNoSecret(cluster: Cluster, node: TsunagiNode, ...errors: un
 describeTools('a Redis password', ['redis-server'], () => {
   const options = { tags: ['build'], timeout: 120_000 }
 
-  it.for(['server', 'cluster'])('comes from a function for each new connection to a %s', options, async (kind) => {
+  it.for(['server', 'cluster'])('comes from a function whenever the node connects to a %s', options, async (kind) => {
     await using server =
       kind === 'server' ? await RedisServer.start() : await RedisCluster.start({ hasReplicas: false })
     const account = new Account(server instanceof RedisServer ? [server] : server.servers)
@@ -74,8 +74,11 @@ describeTools('a Redis password', ['redis-server'], () => {
     const engine = redis(server.url.replace('//', '//shop:hunter2-old@'), { password: () => password() })
     const store = node.store({ name: 'a', engine, keep: 'none', ...LEASE })
     await store.increment('n', 1, WAIT)
+    const fetched = vi.fn(password)
+    password = fetched
     await account.rotate()
     await store.increment('n', 1, WAIT)
+    expect(fetched, 'a slow function delays a reconnect only once').toHaveBeenCalledTimes(1)
 
     const errors: unknown[] = []
     const read = () => store.get('n', { timeout: 200 }).catch((error: Error) => errors.push(error) && error.message)

@@ -19,7 +19,7 @@ export interface RedisStoreOptions {
    */
   readonly client?: object
   /**
-   * Returns the current password or token. It is called for each new connection, and replaces the URL's password and
+   * Returns the current password or token. It is called whenever the node connects, and replaces the URL's password and
    * `?password_file=`. If it throws or hangs, the node logs that without the error's message, and tries again.
    */
   readonly password?: () => string | Promise<string>
