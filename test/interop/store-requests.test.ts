@@ -6,7 +6,8 @@ import { MemoryCluster } from '../store/memory-engine.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 
-const snippet = readFileSync(new URL('../../examples/elixir/tsunagi_store.ex', import.meta.url), 'utf8')
+// The example that projects copied before the package had `Tsunagi.Store`.
+const snippet = readFileSync(new URL('./fixtures/tsunagi_store.ex', import.meta.url), 'utf8')
 
 /** A node with a store, and an Elixir node that has the snippet. */
 async function open(scene: Scene, options: object = {}) {
