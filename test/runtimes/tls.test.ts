@@ -75,6 +75,8 @@ describeOtp('TLS', (release) => {
         expect(await dialing.eval(`net_kernel:hidden_connect_node('${NAME}')`)).toBe('true')
         expect(await ask(subject, 'connect', dialed.name)).toBe('connected')
         expect(await ask(subject, 'links')).toMatchObject([verified, verified])
+        // Failed handshakes are throttled by address.
+        expect(await ask(subject, 'addresses')).toEqual(['127.0.0.1', '127.0.0.1'])
 
         const echo = `B = binary:copy(<<255>>, 3000000), B =:= erpc:call('${NAME}', echo, bytes, [B])`
         for (const erl of [dialing, dialed]) expect(await erl.eval(echo)).toBe('true')

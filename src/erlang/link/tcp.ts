@@ -190,14 +190,14 @@ export class SocketCarrier implements Carrier {
   #closeReason: { readonly reason: Error | undefined } | undefined
   #linger: Timer | undefined
 
-  constructor(socket: Socket, kind: 'tcp' | 'tls', clock: Clock = systemClock) {
+  constructor(socket: Socket, kind: 'tcp' | 'tls', clock: Clock = systemClock, addresses = addressesOf(socket)) {
     this.kind = kind
     this.prefixBytes = kind === 'tcp' ? 2 : 4
     this.#clock = clock
     this.#socket = socket
-    this.remoteAddress = socket.remoteAddress && plainAddress(socket.remoteAddress)
-    this.remotePort = socket.remotePort
-    this.localAddress = socket.localAddress && plainAddress(socket.localAddress)
+    this.remoteAddress = addresses.remoteAddress
+    this.remotePort = addresses.remotePort
+    this.localAddress = addresses.localAddress
 
     socket.setNoDelay(true)
     socket.setKeepAlive(true)
@@ -349,4 +349,16 @@ export function readDirectly(socket: Socket, take: (bytes: Buffer) => void): boo
   Object.assign(socket, { [buffer]: sharedReadBuffer, [callback]: onRead })
   handle.useUserBuffer(sharedReadBuffer)
   return true
+}
+
+/** The two ends of a connection. */
+export type Addresses = Pick<SocketCarrier, 'remoteAddress' | 'remotePort' | 'localAddress'>
+
+/** Call it before wrapping a socket in TLS, because on Bun the wrapper has no addresses. */
+export function addressesOf({ remoteAddress, remotePort, localAddress }: Socket): Addresses {
+  return {
+    remoteAddress: remoteAddress && plainAddress(remoteAddress),
+    remotePort,
+    localAddress: localAddress && plainAddress(localAddress),
+  }
 }
