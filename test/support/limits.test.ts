@@ -84,6 +84,13 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'engines/mesh/replication/merge/tombstones',
     'a merge history keeps the latest 32 sides of partitions',
   ],
+  Job: ['adapters/bullmq/nodes', 'reject conflicting options and oversized data'],
+  'Flow, added atomically': [
+    'adapters/bullmq/redis-parity',
+    'add a large flow atomically, and reject one beyond the limit',
+  ],
+  'Job id': ['adapters/bullmq/queues/adding', 'rejects an id that is too long for a key'],
+  'Log row': ['adapters/bullmq/queues/changing', 'rejects a log row that is too long'],
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',

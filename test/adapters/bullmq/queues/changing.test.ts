@@ -26,6 +26,13 @@ describe('a job', () => {
     expect(() => world.do('promote', ids[0] as string)).toThrow('not in the delayed state')
   })
 
+  it('rejects a log row that is too long', () => {
+    const world = new World()
+    const id = world.add()
+    expect(() => world.do('addLog', id, 'x'.repeat(2 ** 20 + 1))).toThrow('is too long')
+    expect(world.do('addLog', id, 'x'.repeat(2 ** 20))).toBe(1)
+  })
+
   it('has a log that can be appended to, trimmed and cleared, even after a failover', () => {
     const world = new World()
     const id = world.add()
