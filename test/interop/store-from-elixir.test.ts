@@ -54,6 +54,7 @@ describeOtp(
       await check(`
         {:ok, 1} = Store.get_or_put(store, "once", fn -> 1 end, ttl: 60_000)
         {:ok, 1} = Store.get_or_put(store, "once", fn -> raise "not needed" end)
+        %ArgumentError{} = try do Store.get_or_put(store, "once", fn -> 2 end, stale: 1) rescue error -> error end
         {:ok, :first} = Store.get_or_put(store, "race", fn -> Store.put(store, "race", :first); :second end)`)
     })
 

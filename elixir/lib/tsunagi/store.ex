@@ -10,6 +10,9 @@ defmodule Tsunagi.Store do
 
   For a store with its own name, such as `node.store({ name: 'sessions' })`, pass `{:sessions, node}`.
 
+  Every node that has opened the store serves the same data. If node names change with each deploy, pick one that exposes
+  a module: `Enum.random(Tsunagi.RPC.instances(:pricing))`.
+
   ## Errors
 
   A request that the store rejects returns `{:error, {code, message}}`, with a code such as `:ERR_VERSION`. As with
@@ -104,9 +107,16 @@ defmodule Tsunagi.Store do
   Returns the value of a key. If it has none, writes the result of `fun` with the options of `put/4`.
 
   Concurrent callers may each run `fun`, but only the first write succeeds, and the others return its value.
+
+  Unlike `store.get(key, load)` in JavaScript, it never refreshes a stale value, so it raises if `:stale` is given. If the
+  store has a default `stale`, the value is served until that time has passed too.
   """
-  @spec get_or_put(store, key, (() -> term), [write_option]) :: {:ok, term} | error
+  @spec get_or_put(store, key, (() -> term), [option | {:ttl, pos_integer} | {:durability, atom}]) ::
+          {:ok, term} | error
   def get_or_put(store, key, fun, options \\ []) when is_function(fun, 0) do
+    Keyword.has_key?(options, :stale) &&
+      raise ArgumentError, "get_or_put/4 never refreshes a stale value: use only :ttl"
+
     with :error <- get(store, key, Keyword.take(options, [:timeout])) do
       value = fun.()
 
