@@ -184,7 +184,30 @@ describeOtp('TLS', (release) => {
         expect(await ask(subject, 'connect', peer.name), certificate).toMatchObject({ code })
         await expect(peer.connect(NAME), certificate).rejects.toThrow()
       }
-      expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
+      const outcome = await ask(subject, 'connect', (await startPeer('old')).name)
+      expect(outcome).toEqual(runtime === 'Deno' ? expect.objectContaining({ code: UNTRUSTED[0] }) : 'connected')
+    })
+
+    it('refuses a server that lacks the key of its version 1 certificate', async () => {
+      sign('copied', 'ca')
+      copyFileSync(authority.at('foreign.key'), authority.at('copied.key'))
+      const [subject, erl] = await Promise.all([
+        start(runtime, { checkHost: false }),
+        scene.erl({ args: authority.args({}, 'copied') }),
+      ])
+      expect(await ask(subject, 'connect', erl.name)).toMatchObject({ code: expect.stringMatching(/_TLS/) })
+    })
+
+    it("accepts a chain under a version 1 root that has not issued this node's own certificate", async () => {
+      openssl(`req ${newKey('old-root')} -out old-root.csr`)
+      openssl('x509 -req -in old-root.csr -signkey old-root.key -days 2 -out old-root.crt')
+      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
+      sign('under-old-root', 'old-root', '-days 2 -extfile leaf.ext')
+      const caFile = authority.at('both-roots.crt')
+      writeFileSync(caFile, ['ca.crt', 'old-root.crt'].map((file) => readFileSync(authority.at(file))).join(''))
+
+      const subject = await start(runtime, { caFile, checkHost: false })
+      expect(await ask(subject, 'connect', (await startPeer('under-old-root')).name)).toBe('connected')
     })
 
     it('keeps a link while an Erlang node updates its TLS 1.3 keys', async () => {

@@ -1,23 +1,30 @@
 // Deno's TLS client (as of 2.9) cannot parse X.509 certificates older than version 3. If a server's chain contains
-// one, Deno only compares the issuers' names, and accepts forged signatures and expired certificates. Version 1 is what
-// `openssl x509 -req` writes without extensions, before OpenSSL 3.2. Such chains are therefore verified here.
+// one, Deno only compares the issuers' names, and accepts forged signatures and expired certificates. If it is the
+// server's own, Deno does not even check that the server has its key, which nothing here can make up for. So the only
+// such certificate that is accepted is a trusted CA's, and the chain up to it is verified here.
 import { X509Certificate } from 'node:crypto'
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls'
 import { wallClock } from '../../base/timers.ts'
+import { parseCertificates } from './tls-certificate.ts'
 import type { TlsSettings } from './tls-credentials.ts'
 
-/** Returns OpenSSL's error code if the runtime has accepted a dialed peer's chain that is not valid. */
-export function missedChainError(socket: TLSSocket, { certificates }: TlsSettings): string | undefined {
+/** Version 1 is what `openssl x509 -req` writes without extensions, before OpenSSL 3.2. */
+export const OLD_VERSION_CODE = 'UNSUPPORTED_CERTIFICATE_VERSION'
+
+/** Returns an error code if the runtime has accepted a dialed peer's chain that is not valid. */
+export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): string | undefined {
   if (process.versions.deno === undefined) return undefined
   const chain = peerChain(socket)
   if (chain.length > 0 && chain.every(isVersion3)) return undefined
 
-  const trusted = certificates.filter(({ use }) => use === 'authority').map(({ fingerprint }) => fingerprint)
+  const trusted = parseCertificates(clientCa).map(({ fingerprint256 }) => fingerprint256)
   const now = wallClock()
   for (const [index, certificate] of chain.entries()) {
     if (now < Date.parse(certificate.validFrom)) return 'CERT_NOT_YET_VALID'
     if (now > Date.parse(certificate.validTo)) return 'CERT_HAS_EXPIRED'
-    if (trusted.includes(certificate.fingerprint256)) return undefined
+    if (!isVersion3(certificate)) {
+      return index > 0 && trusted.includes(certificate.fingerprint256) ? undefined : OLD_VERSION_CODE
+    }
 
     const issuer = chain[index + 1]
     if (issuer === undefined || !(issuer.ca || trusted.includes(issuer.fingerprint256))) break

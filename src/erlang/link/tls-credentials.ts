@@ -27,6 +27,8 @@ export interface TlsSettings extends ResolvedTls {
   readonly serverContext: SecureContext | undefined
   readonly clientContext: SecureContext
   readonly certificates: readonly OwnCertificate[]
+  /** The CAs that this node trusts when it dials, in PEM. */
+  readonly clientCa: string
 }
 
 /** Options of {@link TlsCredentials}. */
@@ -159,6 +161,7 @@ export class TlsCredentials implements Disposable {
       clientContext: buildSecureContext(resolved.client, client, 'client'),
       serverContext: resolved.server && server && buildSecureContext(resolved.server, server, 'server'),
       certificates: ownCertificates(client, server),
+      clientCa: client.ca ?? '',
     }
 
     if (this.#digest !== '' && this.#isCurrent(this.#settings) && !this.#isCurrent(settings)) {
