@@ -114,6 +114,7 @@ describeOtp('TLS', (release) => {
       await dialing.connect(NAME)
       expect(await ask(subject, 'connect', dialed.name)).toBe('connected')
       expect(await ask(subject, 'links')).toMatchObject([{ verified: true }, { verified: true }])
+      if (runtime === 'Deno') await subject.waitForOutput(/accepts some malformed certificates/)
     })
 
     it('refuses a peer that does not use TLS, in both directions', async () => {

@@ -2,8 +2,11 @@
 // one, Deno only compares the issuers' names, and accepts forged signatures and expired certificates. If it is the
 // server's own, Deno does not even check that the server has its key, which nothing here can make up for. So the only
 // such certificate that is accepted is a trusted CA's, and the chain up to it is verified here.
+//
+// Deno does the same for a certificate with a faulty encoding, which this file cannot reliably detect. Hence the warning.
 import { X509Certificate } from 'node:crypto'
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls'
+import { warnOnce } from '../../base/options.ts'
 import { wallClock } from '../../base/timers.ts'
 import { parseCertificates } from './tls-certificate.ts'
 import type { TlsSettings } from './tls-credentials.ts'
@@ -11,9 +14,14 @@ import type { TlsSettings } from './tls-credentials.ts'
 /** Version 1 is what `openssl x509 -req` writes without extensions, before OpenSSL 3.2. */
 export const OLD_VERSION_CODE = 'UNSUPPORTED_CERTIFICATE_VERSION'
 
+const UNVERIFIED_SERVER =
+  'Deno accepts some malformed certificates from the peers that it dials, so TLS does not protect this node from an ' +
+  'attacker on the network. See docs/operate/tls.md#use-bun-or-deno'
+
 /** Returns an error code if the runtime has accepted a dialed peer's chain that is not valid. */
 export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): string | undefined {
   if (process.versions.deno === undefined) return undefined
+  warnOnce(UNVERIFIED_SERVER, 'TSUNAGI_DENO_TLS')
   const chain = peerChain(socket)
   if (chain.length > 0 && chain.every(isVersion3)) return undefined
 
