@@ -11,7 +11,9 @@ it('every store that waits for a FakeClock says so, and is ready once the clock 
   const [node] = cluster.nodes
   const stores = [node.store({ name: 'plain' }), node.store({ name: 'voting', members: [node.name] })]
 
-  await expect.poll(() => warn.mock.calls.map(([{ store }]) => store), { timeout: 30_000 }).toEqual(['plain', 'voting'])
+  // Each store has its own timer, so either can warn first.
+  const warned = () => warn.mock.calls.map(([{ store }]) => store).sort()
+  await expect.poll(warned, { timeout: 30_000 }).toEqual(['plain', 'voting'])
   expect(warn.mock.lastCall?.[1]).toContain('clock.advance()')
 
   const loaders = () => {
