@@ -42,7 +42,7 @@ const LAYERS = {
   'store/functions': { layers: UP_TO_ENGINE, packages: ['acorn', 'eslint-scope'] },
   'store/backup': { layers: [...UP_TO_LOCKS, 'store/functions'] },
   store: { layers: UP_TO_STORE },
-  'engines/mesh': { layers: [...UP_TO_NODE, 'store/engine'] },
+  'engines/embedded': { layers: [...UP_TO_NODE, 'store/engine'] },
   'engines/nats': {
     layers: [...UP_TO_ENGINE, 'pubsub'],
     files: ['node/{internals,readiness,shutdown}.ts'],
@@ -60,7 +60,7 @@ const LAYERS = {
   },
   start: {
     layers: [...CORE, 'engines/database', 'engines/nats', 'actors', 'observe'],
-    files: ['engines/mesh/*.ts', 'engines/mesh/disk/*'],
+    files: ['engines/embedded/*.ts', 'engines/embedded/disk/*'],
   },
   adapters: {
     layers: ['base', TERM, 'start'],
@@ -81,8 +81,8 @@ const LAYERS = {
     layers: [...CORE, 'observe', 'testing', 'config', 'elixir/serve', 'elixir/client', 'elixir/codegen', 'start'],
     files: [
       'index.ts',
-      'engines/mesh/embedded-engine.ts',
-      'engines/mesh/disk/*',
+      'engines/embedded/embedded-engine.ts',
+      'engines/embedded/disk/*',
       'engines/database/postgres/schema.ts',
       'engines/database/*/index.ts',
     ],
@@ -93,7 +93,7 @@ const LAYERS = {
 /** The subfolders of large folders, from the bottom up. Each may import the earlier ones, but no file of its parent. */
 const SUBFOLDERS = {
   calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
-  'engines/mesh/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  'engines/embedded/replication': ['log', 'replica', 'raft', 'merge', 'open'],
   actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
   observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
 }

@@ -118,7 +118,7 @@ jobs:
       # Some tests bind a second loopback address, which macOS does not have by default.
       - run: sudo ifconfig lo0 alias 127.0.0.2 up
         if: runner.os == 'macOS'
-      - run: npx vitest run --mode short test/{base,erlang/{link,epmd,peers,process,term},engines/mesh,store}/
+      - run: npx vitest run --mode short test/{base,erlang/{link,epmd,peers,process,term},engines/embedded,store}/
         shell: bash
         env:
           TSUNAGI_OTP: none

@@ -1,4 +1,4 @@
-/** A Tsunagi store: on the mesh, with or without a disk, or on NATS if a server port is given. */
+/** A Tsunagi store: embedded, with or without a disk, or on NATS if a server port is given. */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Keyv } from 'keyv'
 import { KeyvTsunagi } from '../../dist/adapters/keyv.js'

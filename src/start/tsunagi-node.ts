@@ -22,7 +22,7 @@ import { checkoutFeatures, reportOtherCheckout } from '../cluster/other-checkout
 import type { Topology } from '../cluster/topology.ts'
 import { checkTopologies, Topologies } from '../cluster/topology.ts'
 import type { TopologyOptions } from '../cluster/topology-options.ts'
-import { mesh } from '../engines/mesh/embedded-engine.ts'
+import { mesh } from '../engines/embedded/embedded-engine.ts'
 import {
   type ClusterMetadata,
   NODE_OPTIONS,

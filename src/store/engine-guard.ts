@@ -9,8 +9,8 @@ import {
   ANNOUNCEMENT,
   describeCopy,
   describeMismatch,
+  EMBEDDED_IDENTITY,
   type EngineIdentity,
-  MESH_IDENTITY,
   packIdentity,
   STORE_TAG,
   unpackIdentity,
@@ -37,8 +37,8 @@ interface PeerStore {
 /**
  * Detects nodes of this cluster that keep a store of the same name somewhere else, which would silently divide its data.
  *
- * A store on a server engine takes the process name that the mesh engine would use, and announces its
- * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store
+ * A store on a server engine takes the process name that the embedded engine would use, and announces its
+ * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. An embedded store
  * is recognized by its process, which exists but does not reply.
  *
  * A restored copy of a server has the same id, but each copy lists only its own nodes. A peer is also absent from the list
@@ -57,7 +57,7 @@ export class EngineGuard {
   readonly #timer: Timer
   #identity: EngineIdentity
 
-  /** Returns undefined if the engine is the mesh, or wraps it. */
+  /** Returns undefined if the engine is the embedded one, or wraps it. */
   static open(host: LocalNode, store: string, engineName: string, engine: StoreEngine): EngineGuard | undefined {
     const processName = `${store}.mesh`
     if (host.whereis(processName) !== undefined) return undefined
@@ -143,7 +143,7 @@ export class EngineGuard {
 
     // The peer handles signals in order, so its reply or the monitor's DOWN arrives before the pong.
     const classify = (result: 'pong' | 'pang'): void => {
-      if (result === 'pong') peer.identity ??= MESH_IDENTITY
+      if (result === 'pong') peer.identity ??= EMBEDDED_IDENTITY
       this.#logMismatches()
     }
     this.#host.ping(node, { timeout: Number.POSITIVE_INFINITY }).then(classify, () => {})
@@ -156,7 +156,7 @@ export class EngineGuard {
     if (tag === DOWN && isTuple(monitored) && isAtom(monitored[1])) this.#peers.delete(monitored[1].name)
     if (tag !== STORE_TAG || sender === undefined || !internalsOf(this.#host).clusters.shares(sender.name)) return
 
-    const identity = kind === ANNOUNCEMENT ? unpackIdentity(payload) : MESH_IDENTITY
+    const identity = kind === ANNOUNCEMENT ? unpackIdentity(payload) : EMBEDDED_IDENTITY
     if (identity === undefined) return
 
     const peer = this.#peers.get(sender.name) ?? this.#probe(sender.name)

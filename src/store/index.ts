@@ -1,5 +1,5 @@
 // biome-ignore lint/style/noRestrictedImports: this entry point publishes the engine, but the store does not use it.
-export { mesh } from '../engines/mesh/embedded-engine.ts'
+export { mesh } from '../engines/embedded/embedded-engine.ts'
 export type {
   Applied,
   Batch,

@@ -7,7 +7,7 @@ import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
-import { isOnMesh } from '../support/store-server.ts'
+import { isEmbedded } from '../support/store-server.ts'
 
 const versions = [
   { version: 5, create: (options: object) => new Keyv5(options) as unknown as Keyv },
@@ -85,7 +85,7 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
     await here.set('ada', { id: 1, born: new Date(0), 'a key': undefined })
     const read = await there.get('ada')
     expect(read).toEqual({ id: 1, born: '1970-01-01T00:00:00.000Z' })
-    if (isOnMesh) expect(await there.get('ada')).toBe(read)
+    if (isEmbedded) expect(await there.get('ada')).toBe(read)
   })
 
   it('accepts long keys and keys with lone surrogates, as Redis does', async () => {

@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { expect, it, vi } from 'vitest'
-import { packMessage } from '../../src/engines/mesh/pack-message.ts'
-import { Packer } from '../../src/engines/mesh/packer.ts'
-import { messages } from '../engines/mesh/vectors.ts'
+import { packMessage } from '../../src/engines/embedded/pack-message.ts'
+import { Packer } from '../../src/engines/embedded/packer.ts'
+import { messages } from '../engines/embedded/vectors.ts'
 
 const page = readFileSync(new URL('../../docs/internals/formats.md', import.meta.url), 'utf8')
 

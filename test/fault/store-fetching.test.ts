@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { Visits } from '../engines/mesh/visits.ts'
+import { Visits } from '../engines/embedded/visits.ts'
 import { Cluster } from '../support/cluster.ts'
 import { StoreNodes } from './store-nodes.ts'
 

@@ -156,7 +156,7 @@ export class Cluster implements AsyncDisposable {
   #spawn(host: number): void {
     const { workloads, keep = 'all', hasDirectory, hasNamesakes = false, released } = this.#options
     const id = `n${host}-${++this.#starts}`
-    const mesh = {
+    const embedded = {
       ...(hasDirectory && { directory: this.#path('disk', host) }),
       ...(this.members && { members: this.members.map(nameOf) }),
     }
@@ -168,7 +168,7 @@ export class Cluster implements AsyncDisposable {
       build: released?.includes(host) ? releasedDirectory : resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
       historyDirectory: this.#directory,
       seed: this.#seed + this.#starts,
-      stores: this.server?.url ?? mesh,
+      stores: this.server?.url ?? embedded,
       keep,
       workloads,
     }

@@ -43,12 +43,12 @@ const namesakes = {
 } as const
 
 export const SETUPS: Readonly<Record<string, Setup>> = {
-  'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
-  'mesh-memory': { ...inMemory, faults: PROCESS_FAULTS, guarantee: 'lossless' },
-  'mesh-memory-partitioned': { ...inMemory, faults: [...PROCESS_FAULTS, ...PARTITIONS], guarantee: 'convergent' },
-  'mesh-directory': { ...onDisk, faults: [...PROCESS_FAULTS, 'killAll', ...DISK_FAULTS], guarantee: 'lossless' },
-  'mesh-directory-partitioned': { ...onDisk, faults: [...DURABLE_FAULTS, ...DISK_FAULTS], guarantee: 'convergent' },
-  'mesh-members': {
+  'embedded-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
+  'embedded-memory': { ...inMemory, faults: PROCESS_FAULTS, guarantee: 'lossless' },
+  'embedded-memory-partitioned': { ...inMemory, faults: [...PROCESS_FAULTS, ...PARTITIONS], guarantee: 'convergent' },
+  'embedded-directory': { ...onDisk, faults: [...PROCESS_FAULTS, 'killAll', ...DISK_FAULTS], guarantee: 'lossless' },
+  'embedded-directory-partitioned': { ...onDisk, faults: [...DURABLE_FAULTS, ...DISK_FAULTS], guarantee: 'convergent' },
+  'embedded-members': {
     ...linearizable,
     size: 4,
     members: [1, 2, 3],

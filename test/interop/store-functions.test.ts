@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { packMessage, unpackMessage } from '../../src/engines/mesh/pack-message.ts'
-import type { Append, Hello, Refused, ReplicaMessage } from '../../src/engines/mesh/replication/log/messages.ts'
+import { packMessage, unpackMessage } from '../../src/engines/embedded/pack-message.ts'
+import type { Append, Hello, Refused, ReplicaMessage } from '../../src/engines/embedded/replication/log/messages.ts'
 import { FUNCTION_PREFIX } from '../../src/store/engine/function-keys.ts'
 import { encodeValue, FrozenValues } from '../../src/store/engine/stored-entry.ts'
 import { Version } from '../../src/store/engine/version.ts'

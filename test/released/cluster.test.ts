@@ -5,7 +5,7 @@ import { describe, expect, it, vi } from 'vitest'
 import type { CallTracer } from '../../src/erlang/process/call-trace.ts'
 import * as today from '../../src/index.ts'
 import { Folder } from '../config/folder.ts'
-import { Visits } from '../engines/mesh/visits.ts'
+import { Visits } from '../engines/embedded/visits.ts'
 import { Cluster } from '../support/cluster.ts'
 import { describeReleased } from './build.ts'
 

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import { mesh } from '../../src/engines/mesh/embedded-engine.ts'
+import { mesh } from '../../src/engines/embedded/embedded-engine.ts'
 import { nats } from '../../src/engines/nats/store/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi.ts'
 import type { EngineFactory } from '../../src/store/engine/engine.ts'
@@ -33,7 +33,7 @@ describe('engine conformance: the in-memory test engine', () => {
   }
 })
 
-describe('engine conformance: the mesh engine', () => {
+describe('engine conformance: the embedded engine', () => {
   for (const { name, run } of storeEngineChecks(() => world(mesh()))) {
     it(name, { timeout: 120_000 }, async () => {
       await expect(run()).resolves.toBeUndefined()

@@ -9,7 +9,7 @@ import { Cluster } from '../support/cluster.ts'
 
 const WAIT = { timeout: 30_000 }
 
-/** An engine that claims to keep its data in a server. It is a mesh store under a private name. */
+/** An engine that claims to keep its data in a server. It is an embedded store under a private name. */
 function serverEngine(address: string, id: string): EngineFactory {
   return {
     ...mesh(),
@@ -24,7 +24,7 @@ function serverEngine(address: string, id: string): EngineFactory {
 
 const excluded = (store: Store): string[] => (store.status.excluded ?? []).map(({ node }) => node)
 
-/** Opens a mesh store on `old` and a server store on `next`, and connects the nodes, in the given order. */
+/** Opens an embedded store on `old` and a server store on `next`, and connects the nodes, in the given order. */
 async function migrateHalf(cluster: Cluster, order: readonly string[], startOld?: typeof startNode) {
   const old = await cluster.start('old', {}, startOld)
   const next = await cluster.start('next', { stores: { engine: serverEngine('fake://one', '1') } })
@@ -87,7 +87,7 @@ describe('a store that connected nodes keep in different places', () => {
   })
 })
 
-describeReleased('a store that a node of the released version keeps on the mesh', (released) => {
+describeReleased('a store that a node of the released version keeps on the embedded engine', (released) => {
   it.each(ORDERS)('is logged by the new node, in the order %s, %s, %s', async (...order) => {
     await using cluster = await Cluster.create()
     const { old, next } = await migrateHalf(cluster, order, released.startNode)

@@ -34,7 +34,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   cluster: ['base', 'erlang/term', 'erlang/peers', 'erlang/kernel', 'node'],
   pubsub: ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node'],
   'store/engine': ['base', 'erlang/term', 'erlang/kernel', 'node'],
-  'engines/mesh': ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node', 'store/engine'],
+  'engines/embedded': ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node', 'store/engine'],
   'engines/nats': ['base', 'erlang/term', 'pubsub', 'store/engine'],
   'engines/database': ['base', 'erlang/term', 'store/engine'],
   'store/values': ['base', 'erlang/term', 'store/engine'],
@@ -50,7 +50,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   'adapters/bullmq': ['base', 'erlang/term', 'start'],
   'elixir/serve': ['base', 'erlang/term'],
   'elixir/codegen': ['base', 'erlang/term', 'elixir/client'],
-  start: [...core, 'engines/mesh', 'engines/database', 'engines/nats', 'actors', 'observe'],
+  start: [...core, 'engines/embedded', 'engines/database', 'engines/nats', 'actors', 'observe'],
   testing: [...core, 'actors', 'observe', 'start'],
   config: ['base', 'erlang/term', 'cluster', 'start'],
   cli: [...core, 'observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
@@ -58,7 +58,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
 const names = Object.keys(layers)
 const subfolders = {
   calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
-  'engines/mesh/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  'engines/embedded/replication': ['log', 'replica', 'raft', 'merge', 'open'],
   actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
   observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
 }

@@ -49,9 +49,9 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   ],
   pgMembers: ['erlang/kernel/pg/peer-scope', 'keeps no more members of a peer than the limit, and warns once'],
   functionBytes: ['store/functions/source-checker', 'is refused if it is nested too deeply, or has too many bytes'],
-  storeRequests: ['engines/mesh/hostile', 'limits the uncommitted writes of one node'],
-  storeRequestBytes: ['engines/mesh/hostile', 'limits the uncommitted bytes of writes of one node'],
-  storeLeases: ['engines/mesh/hostile', 'limits the leases of one node'],
+  storeRequests: ['engines/embedded/hostile', 'limits the uncommitted writes of one node'],
+  storeRequestBytes: ['engines/embedded/hostile', 'limits the uncommitted bytes of writes of one node'],
+  storeLeases: ['engines/embedded/hostile', 'limits the leases of one node'],
   actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
   actorWriteBytes: [
@@ -72,16 +72,16 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
 /** Tests of the limits that are not options, by their rows on the page. */
 const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
-  'Value or batch': ['engines/mesh/embedded-engine', 'refuses a write that is too large for a link'],
+  'Value or batch': ['engines/embedded/embedded-engine', 'refuses a write that is too large for a link'],
   // Only the application itself can reach these limits; peers hit their own limits first.
   'Pending writes per node': 'own',
   'Pending updates per node': 'own',
   'Remembered deletions': [
-    'engines/mesh/replication/merge/tombstones',
+    'engines/embedded/replication/merge/tombstones',
     'keeps up to 100,000 tombstones, and drops the oldest together',
   ],
   'Remembered partition sides': [
-    'engines/mesh/replication/merge/tombstones',
+    'engines/embedded/replication/merge/tombstones',
     'a merge history keeps the latest 32 sides of partitions',
   ],
   Job: ['adapters/bullmq/nodes', 'reject conflicting options and oversized data'],
@@ -94,16 +94,19 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',
-  'Follower lag': ['engines/mesh/replication/raft/voter-replica', 'trims its log even if its disk has failed'],
-  'Remembered clients': ['engines/mesh/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
+  'Follower lag': ['engines/embedded/replication/raft/voter-replica', 'trims its log even if its disk has failed'],
+  'Remembered clients': ['engines/embedded/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
   'Merge data in flight': [
-    'engines/mesh/replication/merge/merge',
+    'engines/embedded/replication/merge/merge',
     'is sent in parts, with a limit on those that the leader has not acknowledged yet',
   ],
-  'Remembered loader changes': ['engines/mesh/replication/log/bounds', 'a version vector keeps the latest 4,096 terms'],
+  'Remembered loader changes': [
+    'engines/embedded/replication/log/bounds',
+    'a version vector keeps the latest 4,096 terms',
+  ],
   'Unread keys per watch': ['store/store', 'throws if too many changes were not read'],
   "Unread `keep: 'used'` fetches": [
-    'engines/mesh/hostile',
+    'engines/embedded/hostile',
     'sends only some values at once to a node that requests many and reads none',
   ],
   'Watches through `GenServer.call`': [

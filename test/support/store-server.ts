@@ -7,7 +7,7 @@ import { PostgresServer } from './postgres-server.ts'
 export const STORE_SERVERS: Readonly<Record<string, ServerKind>> = { postgres: POSTGRES, redis: REDIS }
 
 /** False if `TSUNAGI_TEST_STORE` moves this run's stores to a server. See `store-server-setup.ts`. */
-export const isOnMesh = !process.env.TSUNAGI_TEST_STORE
+export const isEmbedded = !process.env.TSUNAGI_TEST_STORE
 
 const REDIS_DATABASES = 16
 

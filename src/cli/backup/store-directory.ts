@@ -2,9 +2,9 @@
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { copyFile, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { MEMBER_FILE } from '../../engines/mesh/disk/directories.ts'
-import { DirectoryLock, Heartbeats } from '../../engines/mesh/disk/directory-lock.ts'
-import { Disk } from '../../engines/mesh/disk/disk.ts'
+import { MEMBER_FILE } from '../../engines/embedded/disk/directories.ts'
+import { DirectoryLock, Heartbeats } from '../../engines/embedded/disk/directory-lock.ts'
+import { Disk } from '../../engines/embedded/disk/disk.ts'
 import { backupError } from '../../store/backup/backup-entry.ts'
 import { storeFolderName } from '../../store/store-defaults.ts'
 

@@ -14,7 +14,7 @@ export interface BackupSteps {
   writePage(entries: readonly BackupEntry[]): Promise<number>
   /** See {@link StoreImport.finish}. */
   finishImport(): Promise<void>
-  /** Raises the fencing tokens for an import that runs on another node. Only the loader can do that on the mesh. */
+  /** Raises the fencing tokens for an import that runs on another node. Only the loader can do that in an embedded store. */
   raiseFence(floor: number): Promise<void>
 }
 

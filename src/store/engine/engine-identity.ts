@@ -19,7 +19,7 @@ export interface EngineIdentity {
   readonly lacksReceiver?: boolean
 }
 
-export const MESH_IDENTITY: EngineIdentity = { engine: 'mesh' }
+export const EMBEDDED_IDENTITY: EngineIdentity = { engine: 'mesh' }
 
 const MAX_IDENTITY_BYTES = 4096
 

@@ -5,7 +5,7 @@ import type { Clock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { pickOwner } from '../../../src/store/locks/rendezvous-hash.ts'
-import { SimulatedTime } from '../../engines/mesh/simulation/simulated-time.ts'
+import { SimulatedTime } from '../../engines/embedded/simulation/simulated-time.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from '../hosts.ts'
 
 const HOSTS = ['older', 'self', 'newer']

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { processGauge } from '../../../src/engines/mesh/memory-gauge.ts'
+import { processGauge } from '../../../src/engines/embedded/memory-gauge.ts'
 import { QueueNodes, WAIT } from './queue-nodes.ts'
 
 it('a job works when it is wrapped in a Proxy', async () => {

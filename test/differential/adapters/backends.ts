@@ -6,7 +6,7 @@ import type { Values } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { SlowPort } from '../../support/slow-network.ts'
-import { isOnMesh } from '../../support/store-server.ts'
+import { isEmbedded } from '../../support/store-server.ts'
 
 const MINUTE = 60_000
 export const HOUR = 60 * MINUTE
@@ -16,8 +16,8 @@ export const YEAR = 365 * 24 * HOUR
 const TIME_STEP_MS = 44 * MINUTE
 
 /** The first node is the loader, and a loaded machine must not make reads fall back to the local copy. */
-const MESH_OPTIONS = { heartbeat: 100, lease: 60_000, readTimeout: 60_000, loader: 'a@127.0.0.1' }
-export const STORE_OPTIONS = isOnMesh ? MESH_OPTIONS : {}
+const EMBEDDED_OPTIONS = { heartbeat: 100, lease: 60_000, readTimeout: 60_000, loader: 'a@127.0.0.1' }
+export const STORE_OPTIONS = isEmbedded ? EMBEDDED_OPTIONS : {}
 
 const ELAPSE_SCRIPT = `
   for _, key in ipairs(redis.call('KEYS', '*')) do

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { type TsunagiNode, tuple } from '../../../src/index.ts'
-import { SimulatedClient } from '../../engines/mesh/simulation/simulated-client.ts'
+import { SimulatedClient } from '../../engines/embedded/simulation/simulated-client.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from '../../fault/store-nodes.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { openStores } from '../stores.ts'

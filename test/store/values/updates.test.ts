@@ -3,7 +3,7 @@ import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Store } from '../../../src/store/index.ts'
-import { Stage } from '../../engines/mesh/stage.ts'
+import { Stage } from '../../engines/embedded/stage.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { MemoryCluster } from '../memory-engine.ts'
 

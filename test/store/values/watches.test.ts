@@ -1,8 +1,8 @@
 /** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { mesh } from '../../../src/engines/mesh/embedded-engine.ts'
-import { ReadKeys } from '../../../src/engines/mesh/replication/log/eviction.ts'
+import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
+import { ReadKeys } from '../../../src/engines/embedded/replication/log/eviction.ts'
 import { atom, isTuple, tuple } from '../../../src/erlang/term/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import { storeInternals } from '../../../src/store/store.ts'

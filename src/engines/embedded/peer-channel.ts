@@ -1,0 +1,216 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
+import type { ServiceProcess } from '../../erlang/process/service-process.ts'
+import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
+import type { ServiceHost } from '../../node/service-host.ts'
+import type { EngineContext } from '../../store/engine/engine.ts'
+import {
+  ANNOUNCEMENT,
+  describeMismatch,
+  EMBEDDED_IDENTITY,
+  unpackIdentity,
+} from '../../store/engine/engine-identity.ts'
+import { keepsExpiry, packMessage, unpackMessage } from './pack-message.ts'
+import { PackError, Packer } from './packer.ts'
+import { NO_WRITE } from './replication/log/log.ts'
+import type { ReplicaMessage, Submit } from './replication/log/messages.ts'
+import type { Replica } from './replication/replica/replica.ts'
+
+// A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
+const TAG = atom('tsunagi_store')
+const PROTOCOL_VERSION = 1
+/**
+ * `{tsunagi_store, full, Reason}` is a notice of `Capacity`, and `{tsunagi_store, quota, Bytes}` one of `DiskQuota`. Nodes
+ * ignore the kinds that their version does not know.
+ */
+const NOTICES = { full: atom('full'), quota: atom('quota') }
+/** `{tsunagi_store, apart, WantsReply}` tells a node of another cluster that this one has a store of the same name. */
+const APART = atom('apart')
+const SHUTDOWN = atom('shutdown')
+/** Shared by all messages, which is safe because sending copies the bytes. */
+const packer = new Packer()
+/** A process closes its sockets shortly before it exits, so it is checked again after these delays. */
+const EXIT_CHECK_DELAYS_MS = [2, 10, 50, 250, 1000]
+
+/** Receives the events of a {@link PeerChannel}. */
+interface ChannelListener {
+  /** Runs a function that changes the replica. */
+  handle(event: (now: number) => void): void
+  /** Whether this process has recently been frozen or blocked. */
+  wasPaused(): boolean
+  received(peer: string, message: ReplicaMessage): void
+  noticeReceived(peer: string, kind: keyof typeof NOTICES, notice: Uint8Array): void
+}
+
+/** Carries a store's messages over the node's connections, and tells its replica when peers come and go. */
+export class PeerChannel {
+  /** Peers that cannot share the store, and why. A warning was logged for each since it connected. */
+  readonly excluded = new Map<string, string>()
+  readonly #context: EngineContext
+  readonly #host: ServiceHost
+  readonly #replica: Replica
+  readonly #listener: ChannelListener
+  readonly #process: ServiceProcess
+  readonly #processName: Atom
+  /** The identities of the connected peers' OS processes that this process can see. */
+  readonly #identities = new Map<string, string>()
+  #subscriptions: (() => void)[] = []
+
+  /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
+  constructor(context: EngineContext, replica: Replica, listener: ChannelListener) {
+    this.#context = context
+    this.#host = internalsOf(context.host)
+    this.#replica = replica
+    this.#listener = listener
+    this.#processName = atom(`${context.name}.mesh`)
+    this.#process = this.#host.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
+      if (peer === undefined) return
+      if (this.#host.clusters.shares(peer.name)) this.#receive(message, peer.name)
+      else this.#receiveFromOutside(message, peer.name)
+    })
+  }
+
+  /** Introduces the replica to current and future peers. */
+  join(): void {
+    const { members = [], loader = [] } = this.#context.options
+    for (const name of [...members, ...loader]) this.#host.clusters.intend(name, 'store', 'chosen')
+    this.#subscriptions = [
+      this.#host.followCluster({
+        joined: (peer) => this.#connected(peer),
+        left: ({ name }) => this.#disconnected(name),
+      }),
+      this.#host.follow({ up: ({ name }) => this.#announceApart(name, true) }),
+      this.#host.clusters.changed.add((peer) => this.#announceApart(peer, true)),
+    ]
+  }
+
+  close(): void {
+    for (const unsubscribe of this.#subscriptions) unsubscribe()
+    this.#process.end(SHUTDOWN)
+  }
+
+  send(to: string, message: ReplicaMessage): void {
+    const link = this.#host.linkTo(atom(to))
+    if (link === undefined || !this.#host.clusters.shares(to)) return
+
+    try {
+      const isTooNew = message.kind === 'submit' && !link.supports('store-increment-keeps-expiry')
+      const bytes = packMessage(isTooNew ? forOlderLeader(message) : message, packer)
+      link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL_VERSION, bytes))
+    } catch (error) {
+      if (!(error instanceof TsunagiError)) throw error
+      // The peer cannot use later messages without this one, so the replica treats it as disconnected, and then
+      // connects again.
+      const { logger, name } = this.#context
+      logger.warn({ err: error, node: to }, `store ${name}: a message to ${to} could not be sent: ${error.message}`)
+      this.#listener.handle((now) => this.#replica.peerDown(to, now))
+
+      this.#context.clock.after(this.#context.options.heartbeat, () => {
+        if (this.#host.clusters.isMember(to)) this.#listener.handle(() => this.#replica.peerUp(to))
+      })
+    }
+  }
+
+  sendNotice(to: string, kind: keyof typeof NOTICES, notice: Uint8Array): void {
+    this.#notify(to, NOTICES[kind], notice)
+  }
+
+  #notify(to: string, kind: Atom, notice: Term): void {
+    const link = this.#host.linkTo(atom(to))
+    try {
+      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, kind, notice))
+    } catch (error) {
+      // A link that cannot take a notice fails the next message too, and the peer is then treated as disconnected.
+      if (!(error instanceof TsunagiError)) throw error
+    }
+  }
+
+  /** Treats an incompatible node as disconnected, and logs the reason once per connection. */
+  exclude(peer: string, reason: string, level: 'warn' | 'error' = 'warn'): void {
+    const { logger, name } = this.#context
+    if (!this.excluded.has(peer)) {
+      this.excluded.set(peer, reason)
+      logger[level]({ node: peer }, `store ${name}: ${peer} cannot share this store: ${reason}`)
+    }
+    this.#listener.handle((now) => this.#replica.peerDown(peer, now))
+  }
+
+  #announceApart(peer: string, wantsReply: boolean): void {
+    if (this.#host.clusters.isApartByDefault(peer)) this.#notify(peer, APART, wantsReply)
+  }
+
+  #receiveFromOutside(message: Term, peer: string): void {
+    if (!isTuple(message) || message[1] !== APART || !this.#host.clusters.isApartByDefault(peer)) return
+    this.#host.clusters.reportSeparateStore(peer, this.#context.name)
+    if (message[2] === true) this.#announceApart(peer, false)
+  }
+
+  #receive(message: Term, peer: string): void {
+    if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
+
+    const bytes = message[2]
+    // Store messages are accepted only from a Tsunagi node that has sent its hello.
+    if (!(bytes instanceof Uint8Array) || !this.#host.clusters.isMember(peer)) return
+    if (message[1] === NOTICES.full) return this.#listener.noticeReceived(peer, 'full', bytes)
+    if (message[1] === NOTICES.quota) return this.#listener.noticeReceived(peer, 'quota', bytes)
+    if (message[1] === ANNOUNCEMENT) {
+      const mismatch = describeMismatch(EMBEDDED_IDENTITY, unpackIdentity(bytes) ?? EMBEDDED_IDENTITY)
+      if (mismatch !== undefined) this.exclude(peer, mismatch, 'error')
+    }
+    if (message[1] !== PROTOCOL_VERSION) return
+
+    let unpacked: ReplicaMessage
+    try {
+      unpacked = unpackMessage(bytes, this.#replica.options.reader)
+    } catch (error) {
+      if (!(error instanceof PackError)) throw error
+      return this.exclude(peer, `it sent an invalid message: ${error.message}`)
+    }
+
+    this.#listener.received(peer, unpacked)
+    // The peer may have reopened its store with different options.
+    if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.excluded.delete(peer)
+  }
+
+  #connected(peer: Atom): void {
+    const link = this.#host.linkTo(peer)
+    const identity = link?.featureValue(PROCESS_FEATURE)
+    // Cloned machines have the same system id, so the process must be visible while it is known to run.
+    if (identity !== undefined && processState(identity) === 'running') this.#identities.set(peer.name, identity)
+    this.#listener.handle(() => this.#replica.peerUp(peer.name))
+  }
+
+  #disconnected(peer: string): void {
+    const identity = this.#identities.get(peer)
+    const client = this.#replica.peers.get(peer)?.client
+    if (identity !== undefined && client !== undefined) this.#awaitExit(peer, client, identity)
+    // The peer may have given up on this node, in which case it has later writes.
+    if (client !== undefined && this.#listener.wasPaused()) this.#host.lostWhileFrozen(peer)
+
+    this.#identities.delete(peer)
+    this.excluded.delete(peer)
+    this.#listener.handle((now) => this.#replica.peerDown(peer, now))
+  }
+
+  /**
+   * Tells the replica when a peer's process has exited, so that its roles can move immediately. A closed connection or a
+   * refused port does not prove that: a firewall or a proxy causes both. Only the operating system can, for a peer on the
+   * same machine.
+   */
+  #awaitExit(peer: string, client: string, identity: string, [delay, ...later] = EXIT_CHECK_DELAYS_MS): void {
+    if (delay === undefined) return
+    this.#host.clock.after(delay, () => {
+      if (processState(identity) === 'exited') this.#listener.handle(() => this.#replica.peerExited(peer, client))
+      else this.#awaitExit(peer, client, identity, later)
+    })
+  }
+}
+
+/**
+ * Replaces the increments that a 0.7.0 leader cannot apply with empty writes, whose outcome makes the store fall back to
+ * compare-and-set. A request keeps its number, so if an earlier leader has applied it, it gets its original outcome.
+ */
+function forOlderLeader(message: Submit): Submit {
+  return { ...message, requests: message.requests.map((it) => (keepsExpiry(it) ? { ...it, operation: NO_WRITE } : it)) }
+}

@@ -1,0 +1,384 @@
+/** @module-tag long */
+import { describe, expect, it } from 'vitest'
+import { packMessage } from '../../../src/engines/embedded/pack-message.ts'
+import { type LogEntry, sizeOf, type Write } from '../../../src/engines/embedded/replication/log/log.ts'
+import type { ReplicaMessage } from '../../../src/engines/embedded/replication/log/messages.ts'
+import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/messages.ts'
+import { FEATURES } from '../../../src/erlang/link/flags.ts'
+import { initialAffiliation } from '../../../src/erlang/peers/cluster-links.ts'
+import { atom, encode, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import type { Entry } from '../../../src/store/engine/engine.ts'
+import { StoredEntry } from '../../../src/store/engine/stored-entry.ts'
+import { Version } from '../../../src/store/engine/version.ts'
+import { RawPeer } from '../../support/raw-peer.ts'
+import { type Actor, Stage } from './stage.ts'
+
+const WAIT = { timeout: 30_000 }
+const HUGE = 2 ** 48
+const REG_SEND = 6
+
+const reader = { read: () => ({ value: 1, shared: true }) }
+const bytes = encode('forged')
+const write: Write = { key: 'forged', bytes, ttl: undefined, stale: 0, expected: undefined }
+const last = { vector: [{ epoch: 50, loader: 'nobody', sequence: 9 }], sessions: [] }
+
+/** A node that completes the handshake correctly and then sends arbitrary messages to stores. */
+class Liar implements AsyncDisposable {
+  readonly name: string
+  readonly client: string
+  readonly #raw: RawPeer
+  readonly #setup: string
+  #request = 0
+
+  private constructor(raw: RawPeer, setup: string) {
+    this.#raw = raw
+    this.name = raw.name
+    this.client = `${raw.name}#1`
+    this.#setup = setup
+  }
+
+  static async meet({ node }: Actor, cookie: string, members: readonly string[] | undefined): Promise<Liar> {
+    const setup = JSON.stringify([members === undefined ? null : [...members].sort(), undefined])
+    const liar = new Liar(await RawPeer.connect(node, { cookie }), setup)
+    liar.#send(
+      MESH_NAME,
+      encodeMeshMessage({
+        kind: 'hello',
+        active: false,
+        listening: false,
+        features: FEATURES,
+        affiliation: initialAffiliation(undefined),
+      }),
+    )
+    return liar
+  }
+
+  get #pid(): Pid {
+    return new Pid(this.name, 1, 0, 77)
+  }
+
+  #send(process: string, term: Term): void {
+    this.#raw.send(tuple(REG_SEND, this.#pid, atom(''), atom(process)), term)
+  }
+
+  term(term: Term): void {
+    this.#send('store.mesh', term)
+  }
+
+  packed(packed: Uint8Array): void {
+    this.term(tuple(atom('tsunagi_store'), 1, packed))
+  }
+
+  say(message: ReplicaMessage): void {
+    this.packed(packMessage(message))
+  }
+
+  hello(more: Partial<Extract<ReplicaMessage, { kind: 'hello' }>> = {}): void {
+    const { client } = this
+    const rest = { openedAt: 2 ** 40, hasData: false, isLeader: false, highestTerm: 0, wantsReply: true }
+    this.say({ kind: 'hello', setup: this.#setup, client, ...rest, ...more })
+  }
+
+  /** Follows the loader. A store without members takes requests only from its followers. */
+  join(): void {
+    this.hello()
+    this.say({ kind: 'join', joinId: 1, lastApplied: new Version(0, '', 0), vector: [] })
+  }
+
+  leaseRequest(request: number, key: string): void {
+    this.say({ kind: 'lease-request', request, key, hold: 1, newerThan: undefined, wait: false })
+  }
+
+  /** Resolves when a follower has replied to a hello, and so handled all earlier messages. */
+  async heard(): Promise<void> {
+    this.hello()
+    await this.told(Buffer.from(this.#setup))
+  }
+
+  /** Resolves when the loader has handled all earlier messages. */
+  async heardByLoader(): Promise<void> {
+    this.join()
+    const request = 1_000_000 + ++this.#request
+    this.leaseRequest(request, `key ${request}`)
+    await this.told(packMessage({ kind: 'lease-answer', request, answer: { kind: 'granted', expected: 'absent' } }))
+  }
+
+  /** Resolves when the node has handled all earlier messages. */
+  async answered(): Promise<void> {
+    const from = tuple(this.#pid, atom('answered'))
+    this.#send('net_kernel', tuple(atom('$gen_call'), from, tuple(atom('is_auth'), atom(this.name))))
+    await this.told(Buffer.from('answered'))
+  }
+
+  /** Resolves when a message with these bytes has arrived. */
+  async told(wanted: Buffer): Promise<void> {
+    await this.#raw.receive((frames) => frames.some((frame) => frame.includes(wanted)) || undefined)
+  }
+
+  /** The number of received messages with these bytes. */
+  count(wanted: Buffer): number {
+    return this.#raw.frames.filter((frame) => frame.includes(wanted)).length
+  }
+
+  /** Stops reading. */
+  pause(): void {
+    this.#raw.pause()
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#raw[Symbol.asyncDispose]()
+  }
+}
+
+function entry(loader: string, sequence: number): LogEntry {
+  const version = new Version(40, loader, sequence)
+  return { version, at: 1, client: 'c', request: 1, floor: 0, operation: { kind: 'write', writes: [write] } }
+}
+
+/** Invalid messages. */
+const garbage: [string, (liar: Liar) => void][] = [
+  [
+    'terms of other shapes',
+    (liar) => void [1, 'x', [], tuple(), tuple(atom('tsunagi_store'), 1)].map((t) => liar.term(t)),
+  ],
+  ['another version', (liar) => liar.term(tuple(atom('tsunagi_store'), 2, packMessage({ kind: 'bye' })))],
+  ['no bytes', (liar) => liar.term(tuple(atom('tsunagi_store'), 1, 'text that is none'))],
+  ['nothing', (liar) => liar.packed(new Uint8Array())],
+  ['kinds that there are not', (liar) => void [26, 99, 255].map((kind) => liar.packed(Uint8Array.of(kind, 0, 0)))],
+  // A length of 2^49 at each place where a list can be.
+  ['lists without end', (liar) => count(26, (kind) => liar.packed(Buffer.from([kind, 0, 0, 0, 0, ...endless])))],
+  ['bytes that are random', (liar) => count(500, (i) => liar.packed(Buffer.from(`${i * 7919} ${i ** 3}`)))],
+]
+const endless = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01]
+
+function count(times: number, run: (index: number) => void): void {
+  for (let index = 0; index < times; index++) run(index)
+}
+
+/** Valid messages that this node must not send. */
+function lies(liar: Liar, honest: string): ReplicaMessage[] {
+  const { name, client } = liar
+  const terms = [name, honest].map((loader) => ({ epoch: 40, loader }))
+  const origin = { request: 1, floor: 0, lease: undefined, all: false }
+  const operation = { kind: 'write', writes: [write] } as const
+  return terms.flatMap((term): ReplicaMessage[] => {
+    const version = new Version(40, term.loader, 9)
+    const append = {
+      kind: 'append',
+      term,
+      allIndex: HUGE,
+      acceptsWrites: true,
+      termStart: 1,
+      unanimous: true,
+      sentAt: 1e300,
+    } as const
+    const stored = new StoredEntry(reader, 'forged', version, bytes, undefined, undefined)
+    const voter = { recovered: true, incarnation: 2 ** 50, currentTerm: term }
+    const incarnations = [[honest, 2 ** 50] as const]
+    return [
+      { ...append, previous: new Version(0, '', 0), entries: [entry(term.loader, 1)], commitIndex: 1 },
+      { ...append, previous: new Version(40, term.loader, 2 ** 50), entries: [], commitIndex: 2 ** 50 },
+      { kind: 'appended', term, matchIndex: 2 ** 52, hint: 2 ** 52, sentAt: 1e300, ...voter },
+      { kind: 'vote-request', term, last: version, preVote: false, transferredFrom: term },
+      { kind: 'vote', term, preVote: false, granted: true, incarnations, ...voter },
+      { kind: 'recover', incarnation: 2 ** 52 },
+      {
+        kind: 'recover-reply',
+        incarnation: 1,
+        known: 2 ** 52,
+        currentTerm: term,
+        recovered: true,
+        incarnations,
+        leaderLast: version,
+      },
+      { kind: 'timeout-now', term },
+      { kind: 'snapshot', term, joinId: 1, id: 1, index: 0, lastIncluded: version, entries: [stored], last },
+      { kind: 'snapshot-received', id: 1, index: 2 ** 52 },
+      { kind: 'merge-request', joinId: 1, vector: [] },
+      {
+        kind: 'merge-part',
+        joinId: 1,
+        index: 0,
+        entries: [{ ...stored, key: 'forged', version, origin: version, bytes }],
+        last,
+      },
+      { kind: 'merge-part-received', joinId: 1, index: 2 ** 52 },
+      { kind: 'merge-discarded', joinId: 1, discarded: [{ key: 'true', version }] },
+      // With the client, and the lease, of another node.
+      { kind: 'submit', requests: [{ ...origin, client: `${honest}#1`, operation }] },
+      { kind: 'submit', requests: [{ ...origin, client, lease: 1, operation }] },
+      { kind: 'refused', request: 1, code: 'ERR_STORE_DISK', message: 'no' },
+      { kind: 'lease-answer', request: 1, answer: { kind: 'value', version } },
+      { kind: 'lease-answer', request: 1, answer: { kind: 'granted', expected: 'absent' } },
+      { kind: 'lease-end', request: 1, failure: 'no' },
+      { kind: 'lease-lost', request: 1 },
+      { kind: 'value-request', key: 'true', version },
+      { kind: 'value-answer', key: 'true', version, bytes },
+      { kind: 'read-index', id: 2 ** 52 },
+      { kind: 'read-index-reply', id: 2 ** 52, index: version },
+      { kind: 'leave' },
+      { kind: 'bye' },
+    ]
+  })
+}
+
+/** The nodes share an event loop with the liar, so a flood could outlast a short lease and cause an election. */
+async function two(stage: Stage, hasMembers: boolean, limits = {}, lease = 1000) {
+  const nodes = [await stage.node('a', limits), await stage.node('b', limits)]
+  const members = hasMembers ? nodes.map(({ name }) => name) : undefined
+  const actors = nodes.map((node) => stage.open(node, { members, lease })) as [Actor, Actor]
+  for (const { engine } of actors) await engine.ready({ ...WAIT, nodes: 1 })
+  const loader = actors.find(({ engine }) => engine.status().role === 'loader') as Actor
+  const follower = actors.find((actor) => actor !== loader) as Actor
+  await follower.engine.submit({ kind: 'put', key: 'true', value: 'so' }, WAIT)
+  return { members, loader, follower }
+}
+
+/** Checks that the loader, the epoch and the values are the same, and that both nodes can write. */
+async function expectUnharmed(loader: Actor, follower: Actor, epoch: number): Promise<void> {
+  for (const { engine } of [loader, follower]) {
+    await engine.submit({ kind: 'put', key: engine === loader.engine ? 'x' : 'y', value: 1 }, WAIT)
+  }
+  for (const actor of [loader, follower]) await actor.until(() => actor.engine.size >= 3)
+  for (const { engine } of [loader, follower]) {
+    expect(engine.status()).toMatchObject({ loader: loader.node.name, epoch })
+    expect(Array.from(engine.entries(), ([key]) => key).sort()).toEqual(['true', 'x', 'y'])
+    expect(engine.read('true')?.value).toBe('so')
+  }
+}
+
+describe.each([
+  ['with members', true],
+  ['without members', false],
+])('a store %s', (_name, hasMembers) => {
+  it.each(garbage)('is not harmed by a node that sends %s', async (_what, send) => {
+    await using stage = new Stage()
+    const { members, loader, follower } = await two(stage, hasMembers, {}, 10_000)
+    const { epoch } = loader.engine.status()
+    for (const victim of [loader, follower]) {
+      await using liar = await Liar.meet(victim, stage.cookie, members)
+      send(liar)
+      liar.hello()
+      send(liar)
+      await (victim === loader ? liar.heardByLoader() : liar.heard())
+    }
+    await expectUnharmed(loader, follower, epoch)
+  })
+
+  it('does not trust a node that claims to be the loader, a voter or another node', async () => {
+    await using stage = new Stage()
+    const { members, loader, follower } = await two(stage, hasMembers)
+    const { epoch } = loader.engine.status()
+    const lease = await follower.engine.lease('x', { ...WAIT, hold: 60_000 })
+    if (lease.kind !== 'lease') throw new Error(lease.kind)
+    for (const [victim, honest] of [[loader, follower] as const, [follower, loader] as const]) {
+      await using liar = await Liar.meet(victim, stage.cookie, members)
+      for (const lie of lies(liar, honest.node.name)) {
+        // Before and after its hello, because the store disconnects it for some of the messages.
+        liar.say(lie)
+        liar.hello()
+        liar.say(lie)
+      }
+      await (victim === loader ? liar.heardByLoader() : liar.heard())
+    }
+    expect(lease.lease.signal.aborted).toBe(false)
+    await lease.lease.complete('made', WAIT)
+    await expectUnharmed(loader, follower, epoch)
+  })
+
+  it('refuses epochs that are impossibly high', async () => {
+    await using stage = new Stage()
+    const { members, loader, follower } = await two(stage, hasMembers)
+    const { epoch } = loader.engine.status()
+    await using liar = await Liar.meet(loader, stage.cookie, members)
+    liar.hello({ highestTerm: HUGE })
+    liar.hello()
+    liar.say({ kind: 'join', joinId: 1, lastApplied: new Version(HUGE, 'x', 1), vector: [] })
+    liar.hello()
+    liar.say({
+      kind: 'join',
+      joinId: 2,
+      lastApplied: new Version(0, '', 0),
+      vector: [{ epoch: HUGE, loader: 'x', sequence: 1 }],
+    })
+    await liar.heardByLoader()
+    await expectUnharmed(loader, follower, epoch)
+  })
+
+  it('limits the leases of one node', async () => {
+    await using stage = new Stage()
+    const { members, loader, follower } = await two(stage, hasMembers, { storeLeases: 20 })
+    await using liar = await Liar.meet(loader, stage.cookie, members)
+    liar.join()
+    count(100, (request) =>
+      liar.say({
+        kind: 'lease-request',
+        request,
+        key: `k${request % 50}`,
+        hold: 2 ** 40,
+        newerThan: undefined,
+        wait: true,
+      }),
+    )
+    const message = 'too many values are being computed'
+    await liar.told(packMessage({ kind: 'refused', request: 99, code: 'ERR_LIMIT', message }))
+    expect(liar.count(Buffer.from(message))).toBe(80)
+    const other = await follower.engine.lease('k30', WAIT)
+    expect(other.kind).toBe('lease')
+  })
+})
+
+describe('a store without members', () => {
+  it('replaces a node that claims to be the loader and does nothing', async () => {
+    await using stage = new Stage()
+    const { loader, follower } = await two(stage, false)
+    const { epoch } = loader.engine.status()
+    await using liar = await Liar.meet(loader, stage.cookie, undefined)
+    liar.hello({ hasData: true, isLeader: true, openedAt: 0, highestTerm: 30 })
+    await loader.until(() => loader.engine.status().loader !== loader.node.name)
+    await follower.engine.submit({ kind: 'put', key: 'x', value: 1 }, WAIT)
+    expect(follower.engine.read('true')?.value).toBe('so')
+    expect(follower.engine.status().epoch).toBeGreaterThan(epoch)
+  })
+})
+
+describe('a store with members', () => {
+  const operation = { kind: 'write', writes: [{ ...write, key: 'flood' }] } as const
+
+  it.each([
+    ['writes', { storeRequests: 20 }],
+    ['bytes of writes', { storeRequestBytes: 20 * sizeOf({ operation }) }],
+  ])('limits the uncommitted %s of one node', async (_what, limits) => {
+    await using stage = new Stage()
+    const { members, loader, follower } = await two(stage, true, limits)
+    await using liar = await Liar.meet(loader, stage.cookie, members)
+    await liar.heardByLoader()
+    const { client } = liar
+    const one = (request: number) => ({ client, request, floor: 0, lease: undefined, all: false })
+    // In one message, so that no write is committed in between.
+    liar.say({ kind: 'submit', requests: Array.from({ length: 100 }, (_, i) => ({ ...one(i), operation })) })
+    const message = 'this node has too many pending writes'
+    await liar.told(packMessage({ kind: 'refused', request: 99, code: 'ERR_LIMIT', message }))
+    expect(liar.count(Buffer.from(message))).toBe(80)
+    // A correct node limits its own requests.
+    const puts = Array.from({ length: 200 }, (_, i) =>
+      follower.engine.submit({ kind: 'put', key: `own${i}`, value: i }, WAIT),
+    )
+    expect(await Promise.all(puts)).toHaveLength(200)
+  })
+
+  it('sends only some values at once to a node that requests many and reads none', async () => {
+    await using stage = new Stage()
+    const { members, loader } = await two(stage, true)
+    await loader.engine.submit({ kind: 'put', key: 'large', value: 'x'.repeat(2 ** 20) }, WAIT)
+    await using liar = await Liar.meet(loader, stage.cookie, members)
+    await liar.heardByLoader()
+    const { version } = loader.engine.read('large') as Entry
+    const link = loader.node.serviceHost.linkTo(atom(liar.name))
+    liar.pause()
+    const before = link?.send.messages as number
+    count(500, () => liar.say({ kind: 'value-request', key: 'large', version }))
+    await expect.poll(() => link?.send.messages).toBeGreaterThanOrEqual(before + 500)
+    expect(link?.send.queuedBytes).toBeLessThan(40 * 2 ** 20)
+  })
+})

@@ -1,0 +1,113 @@
+import { describe, expect, it } from 'vitest'
+import type { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
+import type { SimulatedProcess } from '../simulation/simulated-process.ts'
+import { Scene } from './scene.ts'
+
+/** Blocks a process's event loop for 200 ms of every second. */
+function keepBusy(scene: Scene, process: SimulatedProcess): void {
+  scene.simulation.pause(process)
+  scene.simulation.at(200, () => scene.simulation.resume(process))
+  scene.simulation.at(1000, () => keepBusy(scene, process))
+}
+
+describe('a loader that is often busy', () => {
+  it('hands over to a responsive node without losing writes', () => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], latency: 10 })
+    const busy = scene.loader()
+    const [writer, alsoBusy] = scene.others(busy) as [SimulatedProcess, SimulatedProcess]
+    keepBusy(scene, busy)
+    keepBusy(scene, alsoBusy)
+    let written = 0
+    const terms = new Set<number>()
+    for (let time = 0; time < 200_000; time += 100) {
+      scene.put(writer.name, 'visits', `${++written}`)
+      scene.run(100)
+      terms.add(writer.replica.leaderTerm.epoch)
+    }
+    scene.run(1000)
+    expect(scene.loader()).toBe(writer)
+    expect(terms.size).toBe(2)
+    expect(scene.settlements).toHaveLength(written)
+    expect(scene.conflicts).toEqual([])
+    expect(scene.sentMessages.filter(({ kind }) => kind === 'merge-part')).toEqual([])
+    scene.expectEqual()
+  })
+
+  it('stays if all nodes are busy', () => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], latency: 10 })
+    const loader = scene.loader()
+    for (const process of scene.all) keepBusy(scene, process)
+    const { leaderTerm } = loader.replica
+    scene.run(200_000)
+    expect(loader.replica.leaderTerm).toBe(leaderTerm)
+  })
+})
+
+describe('a snapshot transfer', () => {
+  it('does not restart when the leader is blocked for longer than a heartbeat', () => {
+    const scene = new Scene({ others: ['a', 'b'], absent: ['b'], latency: 20 })
+    for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+    const firstParts = () => scene.sentMessages.filter((message) => message.kind === 'snapshot' && message.index === 0)
+
+    const joiner = scene.simulation.start('b')
+    while (firstParts().length === 0) scene.run(1)
+    scene.simulation.pause(scene.process('a'))
+    scene.run(1400)
+    scene.simulation.resume(scene.process('a'))
+    scene.run(5000)
+
+    expect(joiner.replica.ready).toBe(true)
+    expect(firstParts()).toHaveLength(1)
+  })
+})
+
+describe('a leader that is leaving', () => {
+  it('completes one of several snapshot transfers well before the rest', () => {
+    const joiners = ['b', 'c', 'd']
+    const scene = new Scene({ others: ['a', ...joiners], absent: joiners, latency: 20 })
+    for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+
+    const leader = scene.process('a')
+    for (const name of joiners) scene.simulation.start(name)
+    for (let isDone = false; !isDone; scene.run(1)) {
+      scene.simulation.handle(leader, () => {
+        isDone = (leader.replica as OpenReplica).handOver(joiners)
+      })
+    }
+
+    expect(joiners.filter((name) => scene.process(name).replica.ready)).toHaveLength(1)
+    expect(scene.sentMessages.filter(({ kind }) => kind === 'snapshot').length).toBeLessThan(400)
+  })
+
+  // A leaving node refuses new connections, so it may never reach the next leader.
+  it.each([
+    ['waits for the writes of a node that is also leaving', false, true],
+    ['does not wait for the writes of a node that is staying', true, false],
+  ])('%s', (_name, isStaying, hasWrites) => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], latency: 20 })
+    const leader = scene.loader()
+    const replica = leader.replica as OpenReplica
+    const [isolated, successor] = scene.others(leader) as [SimulatedProcess, SimulatedProcess]
+    for (const { name } of [leader, successor]) scene.simulation.links.block(isolated.name, name)
+    scene.run(20_000)
+    for (let i = 0; i < 200; i++) scene.put(isolated.name, `key${i}`, 'x'.repeat(64 * 1024))
+    scene.run(1000)
+    scene.simulation.links.unblockAll()
+    while (!replica.isMerging) scene.run(1)
+
+    const handOver = () => {
+      for (let isDone = false; !isDone; scene.run(1)) {
+        scene.simulation.handle(leader, () => {
+          isDone = replica.handOver(isStaying ? replica.nodes : [successor.name])
+        })
+      }
+    }
+    handOver()
+    replica.isSealed = true
+    handOver()
+
+    expect(successor.replica.table.size).toBe(hasWrites ? 200 : 0)
+  })
+})

@@ -1,0 +1,35 @@
+import { expect, it } from 'vitest'
+import { VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { Version } from '../../../../../src/store/engine/version.ts'
+
+const SESSIONS = 10_000
+
+it('only the latest 10,000 client sessions are kept', () => {
+  const table = new Table(
+    { read: () => ({ value: 1, shared: true }) },
+    { change: () => {}, replaced: () => {}, conflict: () => {} },
+  )
+  let sequence = 0
+  const write = { key: 'k', bytes: new Uint8Array(), ttl: undefined, stale: 0, expected: undefined }
+  const put = (client: string) => {
+    const version = new Version(1, 'a', ++sequence)
+    const operation = { kind: 'write', writes: [write] } as const
+    return table.apply({ version, at: 1000, client, request: 1, floor: 0, operation })
+  }
+  const first = put('client 0')
+  for (let i = 1; i < SESSIONS; i++) put(`client ${i}`)
+  // A repeated request has no effect …
+  expect(put('client 0')).toBe(first)
+  // … unless its session was dropped.
+  put('one more')
+  expect(put('client 0')).not.toBe(first)
+})
+
+it('a version vector keeps the latest 4,096 terms', () => {
+  const vector = new VersionVector()
+  for (let epoch = 1; epoch <= VersionVector.LIMIT + 10; epoch++) vector.add({ epoch, loader: 'a' }, 1)
+  const epochs = vector.copy().map(({ epoch }) => epoch)
+  expect(epochs).toHaveLength(VersionVector.LIMIT)
+  expect(Math.min(...epochs)).toBe(11)
+})

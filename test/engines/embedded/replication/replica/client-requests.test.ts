@@ -1,0 +1,140 @@
+import { expect, it } from 'vitest'
+import type { ReplicaAction } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import { type Operation, sizeOf } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { Request } from '../../../../../src/engines/embedded/replication/log/messages.ts'
+import {
+  ClientRequests,
+  RequestBacklog,
+} from '../../../../../src/engines/embedded/replication/replica/client-requests.ts'
+import { HeldRequests } from '../../../../../src/engines/embedded/replication/replica/held-requests.ts'
+import { Version } from '../../../../../src/store/engine/version.ts'
+import type { Random } from '../../../../support/random.ts'
+import { randomRuns, sum } from '../../../../support/random-runs.ts'
+
+const LIMITS = { requests: 8, requestBytes: 4000, leases: 10 }
+const version = new Version(1, 'a', 1)
+
+function randomRequest(random: Random, request: number, client = 'a'): Request {
+  const bytes = new Uint8Array(random.pick([0, 0, 0, 400, 900, 2500]))
+  const operation: Operation = {
+    kind: 'write',
+    writes: [{ key: 'k', bytes, ttl: undefined, stale: 0, expected: undefined }],
+  }
+  return { client, request, floor: 0, operation, all: false }
+}
+
+const bytesOf = (requests: readonly Request[]): number => sum(requests.map(sizeOf))
+const numbersOf = (requests: Iterable<Request>): number[] => Array.from(requests, ({ request }) => request)
+
+it('only unanswered writes take room in the window, and each write is reported at most once', () => {
+  for (const random of randomRuns(20)) {
+    const reported: unknown[] = []
+    const report = (action: ReplicaAction) => 'request' in action && reported.push([action.kind, action.request])
+    const requests = new ClientRequests('a', LIMITS, report)
+    const states = new Map<Request, 'unsent' | 'sent' | 'applied'>()
+    const inState = (state: string) => [...states.keys()].filter((write) => states.get(write) === state)
+    const expected: unknown[] = []
+
+    for (let number = 1; number < 100; number++) {
+      const step = random.pick([
+        'submit',
+        'submit',
+        'submit',
+        'apply',
+        'apply',
+        'store',
+        'refuse',
+        'give up',
+        'failover',
+      ])
+      const write = random.pick([...states.keys()])
+      if (step === 'submit' || write === undefined) {
+        const submitted = randomRequest(random, number)
+        requests.submit(number, submitted.operation, { durability: 'majority' })
+        states.set(submitted, 'unsent')
+      } else if (step === 'apply') {
+        requests.decided(write.request, { version, changed: [true], refused: undefined }, write.request)
+        states.set(write, 'applied')
+      } else if (step === 'store') {
+        requests.settle((durability) => (durability === 'majority' ? write.request : number), version)
+        for (const stored of inState('applied').filter(({ request }) => request <= write.request)) {
+          states.delete(stored)
+          expected.push(['settled', stored.request])
+        }
+      } else if (step === 'failover') {
+        requests.leaderChanged()
+        for (const sent of inState('sent')) states.set(sent, 'unsent')
+      } else {
+        states.delete(write)
+        if (step === 'give up') requests.forget(write.request)
+        else expected.push(['refused', write.request])
+        requests.answered({ kind: 'refused', request: write.request, code: 'ERR_LIMIT', message: '' })
+      }
+      if (random.chance(0.3)) continue
+
+      // The window is half of the leader's limits, and always has room for one write.
+      const due: [request: number, floor: number][] = []
+      for (const next of inState('unsent')) {
+        const window = [...inState('sent'), next]
+        if (window.length > LIMITS.requests / 2 || (window.length > 1 && bytesOf(window) > LIMITS.requestBytes / 2))
+          break
+        states.set(next, 'sent')
+        due.push([next.request, Math.min(...numbersOf(states.keys()))])
+      }
+      const sent = Array.from(requests.takeWrites(false), ({ request, floor }) => [request, floor])
+      expect([sent, requests.allSent, requests.isEmpty]).toEqual([
+        due,
+        inState('unsent').length === 0,
+        states.size === 0,
+      ])
+    }
+    expect(reported.sort()).toEqual(expected.sort())
+  }
+})
+
+it("a leader limits each node's unapplied writes, and only those", () => {
+  for (const random of randomRuns(10)) {
+    const backlog = new RequestBacklog(LIMITS)
+    const unapplied = new Set<Request>()
+
+    for (let number = 1; number < 100; number++) {
+      if (unapplied.size > 0 && random.chance(0.4)) {
+        const request = random.pick([...unapplied])
+        unapplied.delete(request)
+        expect(backlog.has(request)).toBe(true)
+        backlog.applied({ ...request, operation: request.operation as Operation, version, at: 0 })
+        expect(backlog.has(request)).toBe(false)
+        continue
+      }
+
+      const request = randomRequest(random, number, random.pick(['a', 'a', 'a', 'b']))
+      const own = [...unapplied, request].filter(({ client }) => client === request.client)
+      const fits = own.length <= LIMITS.requests && bytesOf(own) <= LIMITS.requestBytes
+      expect(backlog.add(request)).toBe(fits)
+      if (fits) unapplied.add(request)
+    }
+  }
+})
+
+it('held requests are released in order and once, and count toward the limits only while they are held', () => {
+  for (const random of randomRuns(10)) {
+    const queue = new HeldRequests()
+    let held: Request[] = []
+
+    for (let i = 0; i < 100; i++) {
+      const number = random.below(20)
+      if (random.chance(0.15)) {
+        const released = queue.take(({ request }) => request >= number)
+        expect(numbersOf(released)).toEqual(numbersOf(held).filter((request) => request < number))
+        held = held.filter(({ request }) => request >= number)
+        continue
+      }
+
+      const request = held.find(({ request }) => request === number) ?? randomRequest(random, number)
+      const withRequest = [...new Set([...held, request])].sort((a, b) => a.request - b.request)
+      const fits = withRequest.length <= LIMITS.requests && bytesOf(withRequest) <= LIMITS.requestBytes
+      expect(queue.add(request, LIMITS)).toBe(fits)
+      if (fits) held = withRequest
+    }
+  }
+})

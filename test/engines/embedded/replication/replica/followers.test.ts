@@ -1,0 +1,51 @@
+import { expect, it } from 'vitest'
+import { Log } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
+import { type AppendHead, FollowerProgress } from '../../../../../src/engines/embedded/replication/replica/followers.ts'
+import { Version } from '../../../../../src/store/engine/version.ts'
+
+const at = (sequence: number): Version => new Version(1, 'a', sequence)
+
+it('a stale rejection does not cause a snapshot to be resent', () => {
+  const log = new Log()
+  log.reset(at(50))
+  let snapshots = 0
+  const snapshot = () => ({ snapshot: new Snapshot(++snapshots, new Map(), at(50), [], [], () => {}) })
+  const fill = (follower: FollowerProgress, sentAt: number, heartbeat: boolean) => {
+    const head = {
+      ...{ term: at(0), commitIndex: 50, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt },
+    }
+    return [...follower.nextMessages(log, head satisfies AppendHead, heartbeat, snapshot)].map(({ kind }) => kind)
+  }
+  const follower = new FollowerProgress(51, true)
+  expect(fill(follower, 1, true)).toEqual(['append'])
+  expect(fill(follower, 2, true)).toEqual(['append'])
+  follower.mismatched(0, 1)
+  expect(fill(follower, 3, false)).toEqual(['snapshot'])
+  // The reply to the second message, which was still in flight.
+  follower.mismatched(0, 2)
+  expect(fill(follower, 4, true)).toEqual(['append'])
+  expect(snapshots).toBe(1)
+  // The follower has not received the snapshot.
+  follower.mismatched(0, 4)
+  expect(fill(follower, 5, false)).toContain('snapshot')
+})
+
+it('a follower is sent a new commit index only if it cannot infer it', () => {
+  const log = new Log()
+  log.reset(at(50))
+  log.append({ version: at(51), at: 0, client: '', request: 0, floor: 0, operation: { kind: 'none' } })
+  const follower = new FollowerProgress(51, false)
+  follower.commitIfStored = 51
+  const fill = (commitIndex: number) => {
+    const head = {
+      ...{ term: at(0), commitIndex, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt: 1 },
+    }
+    return [...follower.nextMessages(log, head satisfies AppendHead, false, () => expect.unreachable())]
+  }
+  expect(fill(50)).toMatchObject([{ commitIndex: 50, commitIfStored: 51, entries: [{ version: at(51) }] }])
+  expect(fill(51)).toEqual([])
+  // Received, but not on disk yet.
+  follower.matched(50, false)
+  expect(fill(51)).toMatchObject([{ commitIndex: 51, entries: [] }])
+})

@@ -1,0 +1,66 @@
+import { expect, it } from 'vitest'
+import type { ReplicaMeta } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import type { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
+import { Persistence } from '../../../../../src/engines/embedded/replication/replica/persistence.ts'
+
+const takeSnapshot = () => ({}) as Snapshot
+
+/** Starts with two pending saves: number 1 up to entry 5, and number 2 up to entry 10. */
+function setUp() {
+  const persistence = new Persistence(
+    true,
+    () => ({}) as ReplicaMeta,
+    () => {},
+  )
+  /** Returns the index after which the log was saved, if it was. */
+  const saveLog = (last: number): number | undefined => {
+    let start: number | undefined
+    persistence.saveLog(last, (index) => {
+      start = index
+      return []
+    })
+    return start
+  }
+  const confirm = (id: number): number => {
+    persistence.saved(id)
+    persistence.runAfter(id)
+    return persistence.savedIndex
+  }
+
+  expect([5, 5, 10].map(saveLog)).toEqual([0, undefined, 5])
+  return { persistence, saveLog, confirm }
+}
+
+it('truncated entries do not count as saved, and their replacements are saved again', () => {
+  const { persistence, saveLog, confirm } = setUp()
+  expect(confirm(1)).toBe(5)
+  persistence.truncated(3)
+  expect([persistence.savedIndex, saveLog(10), confirm(2), confirm(3)]).toEqual([3, 3, 3, 10])
+})
+
+it('after a snapshot, nothing counts as saved until the snapshot is', () => {
+  const { persistence, confirm } = setUp()
+  confirm(1)
+  persistence.replaced(takeSnapshot, [], 8)
+  expect([persistence.savedIndex, confirm(2), confirm(3)]).toEqual([0, 0, 8])
+})
+
+it('a fault voids the pending saves, and ends only with a rewrite that began after the last fault', () => {
+  const { persistence, saveLog, confirm } = setUp()
+  const votes: string[] = []
+  persistence.saveMeta(() => votes.push('before the fault'))
+  persistence.fail('failed')
+  expect([confirm(3), saveLog(11)]).toEqual([0, undefined])
+
+  persistence.renew(takeSnapshot, [], 11)
+  persistence.fail('stalled')
+  expect([confirm(4), persistence.disk]).toEqual([0, 'stalled'])
+
+  persistence.renew(takeSnapshot, [], 12)
+  expect([confirm(4), persistence.disk, confirm(5), persistence.disk]).toEqual([0, 'stalled', 12, 'working'])
+
+  persistence.saveMeta(() => votes.push('first'))
+  persistence.saveMeta(() => votes.push('second'))
+  confirm(6)
+  expect(votes).toEqual(['first'])
+})

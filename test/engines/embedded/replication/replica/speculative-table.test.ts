@@ -1,0 +1,59 @@
+import { expect, it } from 'vitest'
+import {
+  ephemeralLifetime,
+  type LogEntry,
+  type Operation,
+} from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { SpeculativeTable } from '../../../../../src/engines/embedded/replication/replica/speculative-table.ts'
+import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
+import { toFencingToken, Version } from '../../../../../src/store/engine/version.ts'
+import { randomRuns } from '../../../../support/random-runs.ts'
+
+const KEYS = ['a', 'b', 'c']
+const reader = { read: () => ({ value: 1, shared: true }) }
+
+it('shows the values and fences that the table will have, however much of the log is applied', () => {
+  for (const random of randomRuns(15)) {
+    const table: Table = new Table(reader, {
+      change: ({ previous, entry }) => speculative.changed(previous, entry),
+      replaced() {},
+      conflict() {},
+    })
+    const speculative = new SpeculativeTable(table)
+    const future = Table.detached(reader, undefined)
+    const unapplied: LogEntry[] = []
+    const fences: number[] = []
+
+    for (let sequence = 1; sequence < 60; sequence++) {
+      const [key, version] = [random.pick(KEYS), new Version(1, 'a', sequence)]
+      // The version that the applied table has may be outdated.
+      const known = random.pick([table, future]).read(key)?.version ?? version
+      const lifetime = random.chance(0.5) ? ephemeralLifetime(ownerId('a@host#1')) : { ttl: undefined, stale: 0 }
+      const write = { key, bytes: new Uint8Array(), expected: random.pick([undefined, known]), ...lifetime }
+      const operation = random.pick<Operation>([
+        { kind: 'write', writes: [write] },
+        { kind: 'write', writes: [write] },
+        { kind: 'write', writes: [{ ...write, bytes: undefined, ttl: undefined, stale: 0 }] },
+        { kind: 'expire', expired: [{ key, version: known }] },
+      ])
+      const entry = { version, at: 0, client: '', request: 0, floor: 0, operation }
+      speculative.appended(entry)
+      future.apply(entry)
+      unapplied.push(entry)
+      fences.push(toFencingToken(version))
+
+      for (const committed of unapplied.splice(0, random.pick([0, 0, 0, 1, 4]))) {
+        table.apply(committed)
+        speculative.applied(committed)
+      }
+      expect([
+        KEYS.map((key) => speculative.read(key)?.version),
+        fences.filter((fence) => speculative.hasFence(fence)),
+      ]).toEqual([
+        KEYS.map((key) => future.read(key)?.version),
+        Array.from(future.ephemeral.values(), ({ version }) => toFencingToken(version)).sort((a, b) => a - b),
+      ])
+    }
+  }
+})
