@@ -5,7 +5,7 @@ import { inDialOrder } from '../base/node-name.ts'
 import { abortable, withTimeout } from '../base/wait.ts'
 import { type PeerIntent, TOPOLOGY_INTEREST } from '../erlang/peers/clusters.ts'
 import type { Atom } from '../erlang/term/index.ts'
-import type { LinkObserver, ServiceHost } from '../node/service-host.ts'
+import type { LinkObserver, NodeInternals } from '../node/node-internals.ts'
 import type { FoundNode } from './strategy.ts'
 import type { CustomFunctions } from './topology-options.ts'
 import type { FailedNode, TopologyReports } from './topology-reports.ts'
@@ -61,7 +61,7 @@ const HEARTBEAT_ANSWER_INTERVAL_MS = 1_000
 
 /** Connects to nodes over this node's own links. Lost links are reconnected unless `kind` is `once`. */
 export class NodeConnections implements TopologyConnections, LinkObserver {
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   readonly #owner: string
   readonly #reports: TopologyReports
   readonly #settings: ConnectionSettings
@@ -74,13 +74,13 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   readonly #answeredAt = new Map<string, number>()
   #settle: (() => void) | undefined
 
-  constructor(host: ServiceHost, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
-    this.#host = host
+  constructor(internals: NodeInternals, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
+    this.#internals = internals
     this.#settings = settings
     this.#owner = TOPOLOGY_INTEREST + topology
     this.#reports = reports
-    this.#stopObserving = host.follow(this)
-    host.filterLearned(this.#owner, settings.accepts)
+    this.#stopObserving = internals.follow(this)
+    internals.filterLearned(this.#owner, settings.accepts)
   }
 
   async apply({ nodes, changed, gone, immediate }: ConnectionChange): Promise<void> {
@@ -88,15 +88,15 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
       this.#wanted.delete(name)
       this.#answeredAt.delete(name)
       this.#finished(name)
-      this.#host.unwant(name, this.#owner)
+      this.#internals.unwant(name, this.#owner)
     }
 
-    for (const { name, port } of inDialOrder(this.#host.name.full, nodes.values())) {
-      if (!this.#wanted.has(name)) this.#wanted.set(name, this.#host.clock.now())
-      this.#host.want(name, this.#owner, port, this.#settings.kind(), this.#settings.intent())
+    for (const { name, port } of inDialOrder(this.#internals.name.full, nodes.values())) {
+      if (!this.#wanted.has(name)) this.#wanted.set(name, this.#internals.clock.now())
+      this.#internals.want(name, this.#owner, port, this.#settings.kind(), this.#settings.intent())
       if (!immediate && !changed.has(name)) continue
-      this.#host.retryNow(name)
-      if (this.#host.linkState(name).state === 'connecting') this.#awaited.add(name)
+      this.#internals.retryNow(name)
+      if (this.#internals.linkState(name).state === 'connecting') this.#awaited.add(name)
     }
   }
 
@@ -111,7 +111,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
     const connecting: string[] = []
     const failed: FailedNode[] = []
     for (const node of names) {
-      const { state, error } = this.#host.linkState(node)
+      const { state, error } = this.#internals.linkState(node)
       if (state === 'connected') connected.push(node)
       else if (error !== undefined) failed.push({ node, action: 'connect', error })
       else if (state !== 'idle' && state !== 'barred') connecting.push(node)
@@ -120,22 +120,22 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   }
 
   async cut(name: string): Promise<'cut' | 'wanted' | 'absent'> {
-    return this.#host.cut(name)
+    return this.#internals.cut(name)
   }
 
   answerHeartbeat(name: string): void {
-    const now = this.#host.clock.now()
+    const now = this.#internals.clock.now()
     const isDue = now - (this.#answeredAt.get(name) ?? Number.NEGATIVE_INFINITY) >= HEARTBEAT_ANSWER_INTERVAL_MS
-    if (!isDue || this.#host.linkState(name).state !== 'waiting') return
+    if (!isDue || this.#internals.linkState(name).state !== 'waiting') return
 
     this.#answeredAt.set(name, now)
-    this.#host.dialNow(name)
+    this.#internals.dialNow(name)
   }
 
   close(): void {
     this.#stopObserving()
-    this.#host.filterLearned(this.#owner, undefined)
-    for (const name of this.#wanted.keys()) this.#host.unwant(name, this.#owner)
+    this.#internals.filterLearned(this.#owner, undefined)
+    for (const name of this.#wanted.keys()) this.#internals.unwant(name, this.#owner)
     this.#wanted.clear()
     this.#awaited.clear()
     this.#settle?.()
@@ -149,20 +149,20 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   }
 
   down({ name: peer }: Atom): void {
-    if (this.#wanted.has(peer)) this.#wanted.set(peer, this.#host.clock.now())
+    if (this.#wanted.has(peer)) this.#wanted.set(peer, this.#internals.clock.now())
   }
 
   failed({ name: peer }: Atom, error: unknown): void {
     const duration = this.#elapsedFor(peer)
     if (duration === undefined) return
-    this.#wanted.set(peer, this.#host.clock.now())
+    this.#wanted.set(peer, this.#internals.clock.now())
     this.#reports.ended('connect', peer, duration, { error })
     this.#finished(peer)
   }
 
   #elapsedFor(peer: string): number | undefined {
     const since = this.#wanted.get(peer)
-    return since === undefined ? undefined : this.#host.clock.now() - since
+    return since === undefined ? undefined : this.#internals.clock.now() - since
   }
 
   #finished(peer: string): void {

@@ -1,5 +1,5 @@
 import { setLatest } from '../base/maps.ts'
-import type { ServiceHost } from '../node/service-host.ts'
+import type { NodeInternals } from '../node/node-internals.ts'
 import type { SelectedNodes } from './answer.ts'
 import type { ConnectionStates, TopologyConnections } from './connections.ts'
 import type { FoundNode } from './strategy.ts'
@@ -13,7 +13,7 @@ export interface PruneResult {
 
 /** Tracks a topology's nodes: connects to newly discovered nodes, and forgets or disconnects lost ones. */
 export class Membership {
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   readonly #reports: TopologyReports
   #connections: TopologyConnections
   readonly #lost: LostNodes
@@ -21,11 +21,16 @@ export class Membership {
   /** True until `#connections` has received the nodes found so far. */
   #fresh = true
 
-  constructor(host: ServiceHost, reports: TopologyReports, connections: TopologyConnections, pruneAfter: number) {
-    this.#host = host
+  constructor(
+    internals: NodeInternals,
+    reports: TopologyReports,
+    connections: TopologyConnections,
+    pruneAfter: number,
+  ) {
+    this.#internals = internals
     this.#reports = reports
     this.#connections = connections
-    this.#lost = new LostNodes(pruneAfter, host.limits.topologyNames)
+    this.#lost = new LostNodes(pruneAfter, internals.limits.topologyNames)
   }
 
   get names(): string[] {
@@ -37,7 +42,7 @@ export class Membership {
    * undefined if there is nothing to prune.
    */
   pruneIn(retryMs: number): number | undefined {
-    return this.#lost.nextIn(this.#host.clock.now(), retryMs)
+    return this.#lost.nextIn(this.#internals.clock.now(), retryMs)
   }
 
   /** Sets how long a node must be missing before it is pruned, in ms. */
@@ -58,7 +63,7 @@ export class Membership {
    */
   async apply(selected: SelectedNodes, immediate: boolean, signal: AbortSignal): Promise<PruneResult> {
     const before = this.#found
-    const now = this.#host.clock.now()
+    const now = this.#internals.clock.now()
     this.#found = selected.nodes
 
     const gone = [...before.keys()].filter((name) => !this.#found.has(name))
@@ -101,7 +106,7 @@ export class Membership {
   }
 
   async #prune(signal: AbortSignal): Promise<PruneResult> {
-    const { clock } = this.#host
+    const { clock } = this.#internals
     const pruned: string[] = []
     const failed: FailedNode[] = []
 

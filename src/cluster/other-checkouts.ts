@@ -1,6 +1,6 @@
 import { findGitRoot } from '../base/git-root.ts'
 import type { Atom } from '../erlang/term/index.ts'
-import type { ServiceHost } from '../node/service-host.ts'
+import type { NodeInternals } from '../node/node-internals.ts'
 import type { NamedCluster } from './named-cluster.ts'
 
 /** In development, each node advertises its checkout as a feature string: this prefix, followed by the directory. */
@@ -17,20 +17,23 @@ export function checkoutFeatures({ name, peers, apart }: NamedCluster): readonly
 const MAX_PATH_LENGTH = 1000
 
 /** Warns once if the cluster includes nodes from another checkout, which may be unintended, and explains the fix. */
-export function reportOtherCheckout(host: ServiceHost, cluster: NamedCluster): void {
+export function reportOtherCheckout(internals: NodeInternals, cluster: NamedCluster): void {
   const prefix = featurePrefix(cluster.name)
   const own = checkoutFeatures(cluster)[0]?.slice(prefix.length)
   if (own === undefined) return
 
   let isReported = false
   const check = (peer: Atom): void => {
-    const other = host.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH_LENGTH)
+    const other = internals.linkTo(peer)?.featureValue(prefix)?.slice(0, MAX_PATH_LENGTH)
     if (isReported || other === undefined || other === own) return
     isReported = true
-    const advice = `To separate the checkouts, start the nodes in ${own} with ${suggestEpmdPort(host.epmd?.port)}`
-    host.logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} also has nodes from ${other}. ${advice}`)
+    const advice = `To separate the checkouts, start the nodes in ${own} with ${suggestEpmdPort(internals.epmd?.port)}`
+    internals.logger.warn(
+      { cluster: cluster.name },
+      `the cluster ${cluster.name} also has nodes from ${other}. ${advice}`,
+    )
   }
-  host.follow({ up: check, greeted: check })
+  internals.follow({ up: check, greeted: check })
 }
 
 /** Suggests a port relative to the current one, so that a third checkout is not sent to the second one's EPMD. */

@@ -30,8 +30,8 @@ import { type Atom, atom } from '../erlang/term/index.ts'
 import { withdrawNode } from './core-shutdown.ts'
 import { warnOfEarlyExit } from './early-exit.ts'
 import { NodeCalls } from './node-calls.ts'
+import type { NodeInternals } from './node-internals.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
-import type { ServiceHost } from './service-host.ts'
 import { warnOfTickSeconds, warnOfTimestamp } from './unit-warnings.ts'
 
 export type { NodeResources as Foundation } from '../erlang/peers/node-core.ts'
@@ -115,13 +115,13 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    *
    * @deprecated In applications and adapters, use {@link logger}, {@link clock} and the node's events.
    */
-  get serviceHost(): ServiceHost {
-    return this.services.host
+  get serviceHost(): NodeInternals {
+    return this.services.internals
   }
 
   /** @deprecated The former name of {@link serviceHost}. */
-  get discovery(): ServiceHost {
-    return this.services.host
+  get discovery(): NodeInternals {
+    return this.services.internals
   }
 
   /** The node's cookie, which other nodes need to connect to it. Secret. */
@@ -402,7 +402,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    */
   unreadyReason(options: ReadinessOptions = {}): string | undefined {
     const isLeaving = this.#leaving !== undefined || this.closed
-    return unreadyReason(this.services.host, { isLeaving, connected: this.nodes().length }, options)
+    return unreadyReason(this.services.internals, { isLeaving, connected: this.nodes().length }, options)
   }
 
   /**
@@ -444,7 +444,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
-    const { shutdown } = this.services.host
+    const { shutdown } = this.services.internals
     shutdown.interrupt()
     this.#closed ??= this.core.close(shutdown)
     return this.#closed
@@ -461,8 +461,8 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   #leave(deadlineMs: number | undefined): Promise<void> {
     if (this.closed) return this.close()
 
-    const { host, mesh, pg } = this.services
-    const { shutdown } = host
+    const { internals, mesh, pg } = this.services
+    const { shutdown } = internals
     shutdown.during(
       'flush',
       () => this.flush(),
@@ -471,9 +471,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
     // This participant is added last, so the peers' confirmation also covers what the others send in that phase.
     shutdown.during('withdraw', async () => {
       this.withdraw()
-      await withdrawNode(this.core, host.calls, pg, mesh)
+      await withdrawNode(this.core, internals.calls, pg, mesh)
     })
     const leaving = shutdown.run(deadlineMs, () => this.close())
-    return warnOfEarlyExit(leaving, host.logger)
+    return warnOfEarlyExit(leaving, internals.logger)
   }
 }

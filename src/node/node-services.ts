@@ -18,7 +18,7 @@ import { RpcRunner } from '../erlang/kernel/rpc/rpc-server.ts'
 import { SpawnRequests } from '../erlang/kernel/rpc/spawn-requests.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { atom } from '../erlang/term/index.ts'
-import { ServiceHost } from './service-host.ts'
+import { NodeInternals } from './node-internals.ts'
 
 /** Timeout for asking a BEAM node whether it has `pg:monitor/2`. */
 const PROBE_TIMEOUT_MS = 1000
@@ -30,7 +30,7 @@ export class NodeServices {
   readonly mesh: Mesh
   readonly pg: PgScopeRegistry
   readonly modules: ModuleDirectory
-  readonly host: ServiceHost
+  readonly internals: NodeInternals
   readonly global: Global
 
   constructor(core: NodeCore) {
@@ -64,7 +64,7 @@ export class NodeServices {
     this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, this.mesh.groups, typos)
     const selectors = new SelectorCalls(core, balancer, this.rpc, typos)
 
-    this.host = core.add(new ServiceHost(core, this.mesh, calls, selectors))
+    this.internals = core.add(new NodeInternals(core, this.mesh, calls, selectors))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)
   }
 }

@@ -1,4 +1,4 @@
-import type { ServiceHost } from '../node/service-host.ts'
+import type { NodeInternals } from '../node/node-internals.ts'
 import type { ShutdownParticipant } from '../node/shutdown.ts'
 import type { PubSub } from './pubsub.ts'
 
@@ -15,7 +15,7 @@ const MAX_SETTLE_MS = 5000
  * the node waits for that too, until 5,800 ms at most. Without the broadcast, it would not wait at all.
  */
 export function leavingPubSubs(
-  { clock, shutdown }: ServiceHost,
+  { clock, shutdown }: NodeInternals,
   open: ReadonlyMap<string, PubSub>,
 ): ShutdownParticipant {
   const countDelivered = (): number => [...open.values()].reduce((sum, { stats }) => sum + stats.delivered, 0)

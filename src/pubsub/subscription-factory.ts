@@ -7,7 +7,7 @@ import { type DecodeOptions, Pid } from '../erlang/term/index.ts'
 import { DECODE_OPTIONS, resolveTermOptions } from '../erlang/term/term.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import type { ServiceHost } from '../node/service-host.ts'
+import type { NodeInternals } from '../node/node-internals.ts'
 import type { Delivery } from './delivery.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
 import type { Subscribers } from './local-delivery.ts'
@@ -141,17 +141,17 @@ export class SubscriptionFactory {
 
 /** A subscription that sends messages to a process of this node. Closes when the process terminates. */
 class ProcessSubscription extends Subscription {
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   readonly #onEnd: ExitListener
 
-  constructor(settings: SubscriptionSettings, to: Pid, host: ServiceHost) {
+  constructor(settings: SubscriptionSettings, to: Pid, internals: NodeInternals) {
     super(settings, to)
-    this.#host = host
+    this.#internals = internals
     this.#onEnd = new ExitListener(undefined, () => this.close())
   }
 
   get #process(): ProcessEntry | undefined {
-    return this.#host.processes.find(this.to as Pid)
+    return this.#internals.processes.find(this.to as Pid)
   }
 
   /** @throws TsunagiError `ERR_NOPROC` */

@@ -6,7 +6,7 @@
  * generated names and the same cluster, both have passed `replace: true` for one name, and their code differs.
  */
 import { sharedAcrossCopies } from '../base/package-copies.ts'
-import type { ServiceHost } from '../node/service-host.ts'
+import type { NodeInternals } from '../node/node-internals.ts'
 
 /** The functions that implement a module or an actor class. Running their source file again creates new ones. */
 type Code = readonly unknown[]
@@ -23,13 +23,13 @@ interface ReloadableNode {
 export class ReloadDetector {
   readonly #nodes = sharedAcrossCopies('reloadable-nodes.1', () => new Set<ReloadableNode>())
   readonly #own: ReloadableNode
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
 
-  constructor(name: string, cluster: string | undefined, host: ServiceHost) {
-    this.#host = host
-    this.#own = { name, cluster, provided: new Map(), isLeaving: () => host.shutdown.hasReached('grace') }
+  constructor(name: string, cluster: string | undefined, internals: NodeInternals) {
+    this.#internals = internals
+    this.#own = { name, cluster, provided: new Map(), isLeaving: () => internals.shutdown.hasReached('grace') }
     this.#nodes.add(this.#own)
-    host.closeFirst(() => void this.#nodes.delete(this.#own))
+    internals.closeFirst(() => void this.#nodes.delete(this.#own))
   }
 
   /** Notes code that was passed with `replace: true`, until it is replaced or the returned function is called. */
@@ -39,7 +39,10 @@ export class ReloadDetector {
     if (stale !== undefined) {
       const problem = `replace: true did not replace ${description}, because ${stale.name} in this process still runs the old code`
       const fix = 'Keep one node across hot reloads: await (globalThis.tsunagi ??= startNode(options))'
-      this.#host.logger.warn({ node: stale.name }, `${problem}. ${fix}. If both nodes are intended, give them names`)
+      this.#internals.logger.warn(
+        { node: stale.name },
+        `${problem}. ${fix}. If both nodes are intended, give them names`,
+      )
     }
 
     provided.set(description, code)

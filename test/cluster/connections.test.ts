@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest'
 import { type ConnectionChange, CustomConnections, NodeConnections } from '../../src/cluster/connections.ts'
 import type { TopologyReports } from '../../src/cluster/topology-reports.ts'
 import { atom } from '../../src/erlang/term/index.ts'
-import type { ServiceHost } from '../../src/node/service-host.ts'
+import type { NodeInternals } from '../../src/node/node-internals.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const [B, C, D] = ['b@host', 'c@host', 'd@host']
@@ -25,7 +25,7 @@ function setup(state: 'connecting' | 'waiting') {
     linkState: () => ({ state }),
     want: (name: string) => wanted.add(name),
     unwant: (name: string) => wanted.delete(name),
-  } as unknown as ServiceHost
+  } as unknown as NodeInternals
   const settings = { accepts: () => true, intent: vi.fn(), kind: () => 'discovered' as const }
   const connections = new NodeConnections(host, 'app', { ended } as unknown as TopologyReports, settings)
   return { clock, connections, dialNow, ended, stopFollowing, wanted }

@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import type { TopologyConnections } from '../../src/cluster/connections.ts'
 import { Membership } from '../../src/cluster/membership.ts'
 import type { TopologyReports } from '../../src/cluster/topology-reports.ts'
-import type { ServiceHost } from '../../src/node/service-host.ts'
+import type { NodeInternals } from '../../src/node/node-internals.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { randomRuns } from '../support/random-runs.ts'
 
@@ -20,7 +20,7 @@ it('prunes a node once it has been missing for long enough, and retries until it
       if (outcome === 'error') throw new Error('cannot disconnect')
       return outcome
     }
-    const host = { clock, limits: { topologyNames: MAX_LOST } } as unknown as ServiceHost
+    const host = { clock, limits: { topologyNames: MAX_LOST } } as unknown as NodeInternals
     const reports = { found() {}, lost() {}, ended() {} } as unknown as TopologyReports
     let pruneAfterMs = 100
     const membership = new Membership(host, reports, { apply() {}, cut } as unknown as TopologyConnections, 100)

@@ -5,7 +5,7 @@ import type { TopologyOptions } from '../../src/cluster/topology-options.ts'
 import type { TopologyEvent } from '../../src/cluster/topology-reports.ts'
 import { ConnectError } from '../../src/erlang/link/errors.ts'
 import { atom } from '../../src/erlang/term/index.ts'
-import type { LinkObserver, LinkState, ServiceHost } from '../../src/node/service-host.ts'
+import type { LinkObserver, LinkState, NodeInternals } from '../../src/node/node-internals.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { LogBook } from '../erlang/process/network.ts'
 
@@ -77,8 +77,8 @@ export class FakeHost {
   }
 
   /** This object, cast to the type that topologies expect. */
-  get host(): ServiceHost {
-    return this as unknown as ServiceHost
+  get host(): NodeInternals {
+    return this as unknown as NodeInternals
   }
 
   /** Connects a peer, whichever side dialled. */

@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import type { ServiceHost } from '../../src/node/service-host.ts'
+import type { NodeInternals } from '../../src/node/node-internals.ts'
 import { leavingPubSubs } from '../../src/pubsub/leaving.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
@@ -16,7 +16,7 @@ it.each([
     const shutdown = { expectsBroadcasts: true, has: () => hasCalls }
     const pubsub = { stats: { delivered: 7 }, announceLeaving: vi.fn(), withdraw: vi.fn() }
     const open = new Map([['app', pubsub as unknown as PubSub]])
-    const leaving = leavingPubSubs({ clock, shutdown } as unknown as ServiceHost, open)
+    const leaving = leavingPubSubs({ clock, shutdown } as unknown as NodeInternals, open)
 
     leaving.advance?.('withdraw')
     expect(pubsub.withdraw).not.toHaveBeenCalled()

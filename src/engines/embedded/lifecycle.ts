@@ -1,6 +1,6 @@
 import type { Bootstrap } from '../../node/bootstrap.ts'
 import { DISCOVERY_TIMEOUT_MS, type Question } from '../../node/initial-discovery.ts'
-import type { ServiceHost } from '../../node/service-host.ts'
+import type { NodeInternals } from '../../node/node-internals.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
@@ -63,7 +63,7 @@ export type Obstacle = 'loading' | 'lock' | 'disk'
 export interface LifecycleHost extends Pick<EngineContext, 'name'> {
   readonly options: Pick<EngineOptions, 'directory' | 'members'>
   readonly logger: Pick<EngineContext['logger'], 'warn' | 'error'>
-  readonly peers: Pick<ServiceHost, 'isStaying' | 'siblings'>
+  readonly peers: Pick<NodeInternals, 'isStaying' | 'siblings'>
   readonly changes: { readonly isEmpty: boolean }
   readonly bootstrap?: Pick<Bootstrap, 'doubt' | 'isSettled' | 'isStrict'>
   /** See `InitialDiscovery.openQuestions`. */

@@ -3,7 +3,7 @@ import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { ServiceHost } from '../../node/service-host.ts'
+import type { NodeInternals } from '../../node/node-internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import {
   ANNOUNCEMENT,
@@ -48,7 +48,7 @@ export class PeerChannel {
   /** Peers that cannot share the store, and why. A warning was logged for each since it connected. */
   readonly excluded = new Map<string, string>()
   readonly #context: EngineContext
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   readonly #replica: Replica
   readonly #listener: ChannelListener
   readonly #process: ServiceProcess
@@ -60,13 +60,13 @@ export class PeerChannel {
   /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
   constructor(context: EngineContext, replica: Replica, listener: ChannelListener) {
     this.#context = context
-    this.#host = internalsOf(context.host)
+    this.#internals = internalsOf(context.host)
     this.#replica = replica
     this.#listener = listener
     this.#processName = atom(`${context.name}.mesh`)
-    this.#process = this.#host.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
+    this.#process = this.#internals.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
       if (peer === undefined) return
-      if (this.#host.clusters.shares(peer.name)) this.#receive(message, peer.name)
+      if (this.#internals.clusters.shares(peer.name)) this.#receive(message, peer.name)
       else this.#receiveFromOutside(message, peer.name)
     })
   }
@@ -74,14 +74,14 @@ export class PeerChannel {
   /** Introduces the replica to current and future peers. */
   join(): void {
     const { members = [], loader = [] } = this.#context.options
-    for (const name of [...members, ...loader]) this.#host.clusters.intend(name, 'store', 'chosen')
+    for (const name of [...members, ...loader]) this.#internals.clusters.intend(name, 'store', 'chosen')
     this.#subscriptions = [
-      this.#host.followCluster({
+      this.#internals.followCluster({
         joined: (peer) => this.#connected(peer),
         left: ({ name }) => this.#disconnected(name),
       }),
-      this.#host.follow({ up: ({ name }) => this.#announceApart(name, true) }),
-      this.#host.clusters.changed.add((peer) => this.#announceApart(peer, true)),
+      this.#internals.follow({ up: ({ name }) => this.#announceApart(name, true) }),
+      this.#internals.clusters.changed.add((peer) => this.#announceApart(peer, true)),
     ]
   }
 
@@ -91,8 +91,8 @@ export class PeerChannel {
   }
 
   send(to: string, message: ReplicaMessage): void {
-    const link = this.#host.linkTo(atom(to))
-    if (link === undefined || !this.#host.clusters.shares(to)) return
+    const link = this.#internals.linkTo(atom(to))
+    if (link === undefined || !this.#internals.clusters.shares(to)) return
 
     try {
       const isTooNew = message.kind === 'submit' && !link.supports('store-increment-keeps-expiry')
@@ -107,7 +107,7 @@ export class PeerChannel {
       this.#listener.handle((now) => this.#replica.peerDown(to, now))
 
       this.#context.clock.after(this.#context.options.heartbeat, () => {
-        if (this.#host.clusters.isMember(to)) this.#listener.handle(() => this.#replica.peerUp(to))
+        if (this.#internals.clusters.isMember(to)) this.#listener.handle(() => this.#replica.peerUp(to))
       })
     }
   }
@@ -117,7 +117,7 @@ export class PeerChannel {
   }
 
   #notify(to: string, kind: Atom, notice: Term): void {
-    const link = this.#host.linkTo(atom(to))
+    const link = this.#internals.linkTo(atom(to))
     try {
       link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, kind, notice))
     } catch (error) {
@@ -137,12 +137,12 @@ export class PeerChannel {
   }
 
   #announceApart(peer: string, wantsReply: boolean): void {
-    if (this.#host.clusters.isApartByDefault(peer)) this.#notify(peer, APART, wantsReply)
+    if (this.#internals.clusters.isApartByDefault(peer)) this.#notify(peer, APART, wantsReply)
   }
 
   #receiveFromOutside(message: Term, peer: string): void {
-    if (!isTuple(message) || message[1] !== APART || !this.#host.clusters.isApartByDefault(peer)) return
-    this.#host.clusters.reportSeparateStore(peer, this.#context.name)
+    if (!isTuple(message) || message[1] !== APART || !this.#internals.clusters.isApartByDefault(peer)) return
+    this.#internals.clusters.reportSeparateStore(peer, this.#context.name)
     if (message[2] === true) this.#announceApart(peer, false)
   }
 
@@ -151,7 +151,7 @@ export class PeerChannel {
 
     const bytes = message[2]
     // Store messages are accepted only from a Tsunagi node that has sent its hello.
-    if (!(bytes instanceof Uint8Array) || !this.#host.clusters.isMember(peer)) return
+    if (!(bytes instanceof Uint8Array) || !this.#internals.clusters.isMember(peer)) return
     if (message[1] === NOTICES.full) return this.#listener.noticeReceived(peer, 'full', bytes)
     if (message[1] === NOTICES.quota) return this.#listener.noticeReceived(peer, 'quota', bytes)
     if (message[1] === ANNOUNCEMENT) {
@@ -174,7 +174,7 @@ export class PeerChannel {
   }
 
   #connected(peer: Atom): void {
-    const link = this.#host.linkTo(peer)
+    const link = this.#internals.linkTo(peer)
     const identity = link?.featureValue(PROCESS_FEATURE)
     // Cloned machines have the same system id, so the process must be visible while it is known to run.
     if (identity !== undefined && processState(identity) === 'running') this.#identities.set(peer.name, identity)
@@ -186,7 +186,7 @@ export class PeerChannel {
     const client = this.#replica.peers.get(peer)?.client
     if (identity !== undefined && client !== undefined) this.#awaitExit(peer, client, identity)
     // The peer may have given up on this node, in which case it has later writes.
-    if (client !== undefined && this.#listener.wasPaused()) this.#host.lostWhileFrozen(peer)
+    if (client !== undefined && this.#listener.wasPaused()) this.#internals.lostWhileFrozen(peer)
 
     this.#identities.delete(peer)
     this.excluded.delete(peer)
@@ -200,7 +200,7 @@ export class PeerChannel {
    */
   #awaitExit(peer: string, client: string, identity: string, [delay, ...later] = EXIT_CHECK_DELAYS_MS): void {
     if (delay === undefined) return
-    this.#host.clock.after(delay, () => {
+    this.#internals.clock.after(delay, () => {
       if (processState(identity) === 'exited') this.#listener.handle(() => this.#replica.peerExited(peer, client))
       else this.#awaitExit(peer, client, identity, later)
     })

@@ -7,7 +7,7 @@ import { MonitorCallbacks, type MonitorHandle } from '../../erlang/process/monit
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import type { EncodeOptions, Pid, Term } from '../../erlang/term/index.ts'
 import { isMapLike } from '../../erlang/term/term.ts'
-import type { ServiceHost } from '../../node/service-host.ts'
+import type { NodeInternals } from '../../node/node-internals.ts'
 import { checkJson } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Entry } from './entry.ts'
@@ -24,7 +24,7 @@ interface Owner {
 
 /** The processes that entries of this node belong to. When a process terminates, its entries are removed. */
 export class Owners {
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   /** Holds the monitors. */
   readonly #process: ServiceProcess
   readonly #watches: MonitorCallbacks
@@ -32,10 +32,10 @@ export class Owners {
   readonly #ended: (handles: readonly PresenceHandle[]) => void
 
   /** @throws TsunagiError `ERR_CLOSED` */
-  constructor(host: ServiceHost, ended: (handles: readonly PresenceHandle[]) => void) {
-    this.#host = host
+  constructor(internals: NodeInternals, ended: (handles: readonly PresenceHandle[]) => void) {
+    this.#internals = internals
     this.#ended = ended
-    this.#process = host.serve(undefined, LOSSLESS, (message, peer) => {
+    this.#process = internals.serve(undefined, LOSSLESS, (message, peer) => {
       if (peer === undefined) this.#watches.receive(message)
     })
     this.#watches = new MonitorCallbacks(this.#process)
@@ -57,7 +57,7 @@ export class Owners {
 
   /** Starts a process for a handle that was created without a `pid`. */
   create(): Pid {
-    const process = this.#host.serve(undefined, LOSSLESS, () => {})
+    const process = this.#internals.serve(undefined, LOSSLESS, () => {})
     this.#owners.set(process.pid.key, { handles: new Set(), process })
     return process.pid
   }

@@ -4,7 +4,7 @@ import { MAX_CALL_DELAY_MS } from '../../base/peer-health.ts'
 import { queueMicrotask, wallClock } from '../../base/timers.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Pid, type Term, tuple } from '../../erlang/term/index.ts'
-import type { ServiceHost } from '../../node/service-host.ts'
+import type { NodeInternals } from '../../node/node-internals.ts'
 import type { CheckedReply, ServiceCall } from './call-processor.ts'
 import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ServiceCallMessage, sendInBatches } from './messages.ts'
 
@@ -33,13 +33,13 @@ export class ServiceEndpoint {
   readonly process: ServiceProcess
   /** Whether calls from other nodes are dropped. Their clients resend them to the next instance. */
   isLocalOnly = false
-  readonly #host: ServiceHost
+  readonly #internals: NodeInternals
   readonly #clients = new Map<string, Client>()
   readonly #unfollow: () => void
 
-  constructor(host: ServiceHost, receive: (client: string, calls: readonly ServiceCall[]) => void) {
-    this.#host = host
-    this.process = host.serve(undefined, host.terms, (message) => {
+  constructor(internals: NodeInternals, receive: (client: string, calls: readonly ServiceCall[]) => void) {
+    this.#internals = internals
+    this.process = internals.serve(undefined, internals.terms, (message) => {
       const [pid, id, list, sentAt] = message as ServiceCallMessage
       const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
       const isValid = calls.every(({ slot, number }) => Number.isSafeInteger(slot) && Number.isSafeInteger(number))
@@ -52,7 +52,7 @@ export class ServiceEndpoint {
     })
     // The instance keeps its role until the store closes, which can take as long as a copy of all the node's data.
     this.process.servesWhileLeaving = true
-    this.#unfollow = host.follow({
+    this.#unfollow = internals.follow({
       down: (peer) => {
         for (const [id, { pid }] of this.#clients) if (pid.node === peer.name) this.#clients.delete(id)
       },
@@ -97,11 +97,11 @@ export class ServiceEndpoint {
       const message = batch.map(({ number, isError, value }) => tuple(number, isError, value))
       this.process.send(client.pid, message)
     }
-    sendInBatches(replies, this.#host.limits, send, (reply, error) => {
+    sendInBatches(replies, this.#internals.limits, send, (reply, error) => {
       if (hasCode(error, 'ERR_LINK_FULL')) client.unsent.push(reply)
       // The client's node has a lower limit than this one.
       else if (!reply.isError) client.unsent.push({ ...reply, isError: true, value: errorMessage(error), size: 0 })
     })
-    if (client.unsent.length > 0) this.#host.clock.after(RESEND_DELAY_MS, () => this.#flush(client))
+    if (client.unsent.length > 0) this.#internals.clock.after(RESEND_DELAY_MS, () => this.#flush(client))
   }
 }

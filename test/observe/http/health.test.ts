@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
+import type { NodeInternals } from '../../../src/node/node-internals.ts'
 import { type ReadinessSource, unreadyReason } from '../../../src/node/readiness.ts'
-import type { ServiceHost } from '../../../src/node/service-host.ts'
 import { FakeNode, sendRawRequest, TOKEN } from './support.ts'
 
 describe('/ready', () => {
@@ -32,7 +32,7 @@ describe('/ready', () => {
   ])('gives the details of %j only if it needs a token', async ([problem, summary]) => {
     const node = new FakeNode()
     const readiness = [{ description: 'store carts', needsQuorum: false, hasCaughtUp: false, ...problem }]
-    const host = { readiness, initialDiscovery: {} } as unknown as ServiceHost
+    const host = { readiness, initialDiscovery: {} } as unknown as NodeInternals
     node.unreadyReason = (options) => unreadyReason(host, { connected: 0, isLeaving: false }, options)
     const probe = async (options: Parameters<FakeNode['open']>[0]) => {
       await using dashboard = await node.open(options)

@@ -2,8 +2,8 @@ import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { CallDurations } from '../../../src/erlang/process/call-durations.ts'
+import type { NodeInternals } from '../../../src/node/node-internals.ts'
 import { type ReadinessOptions, unreadyReason } from '../../../src/node/readiness.ts'
-import type { ServiceHost } from '../../../src/node/service-host.ts'
 import {
   attachDashboard,
   type Dashboard,
@@ -87,7 +87,7 @@ export class FakeNode extends EventEmitter {
     const host = {
       readiness: [],
       initialDiscovery: {},
-    } as unknown as ServiceHost
+    } as unknown as NodeInternals
     return unreadyReason(host, { connected: this.peerNames.length, isLeaving: this.leaving || this.closed }, options)
   }
   links = () => []

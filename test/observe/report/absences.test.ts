@@ -3,7 +3,7 @@ import { beforeEach, describe, expect, it } from 'vitest'
 import type { AutoNamedProcess } from '../../../src/erlang/peers/auto-named-process.ts'
 import { type Atom, atom } from '../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../src/node/local-node.ts'
-import type { LinkObserver } from '../../../src/node/service-host.ts'
+import type { LinkObserver } from '../../../src/node/node-internals.ts'
 import { type AbsenceTracker, getAbsenceTracker } from '../../../src/observe/report/absences.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 

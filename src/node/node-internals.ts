@@ -59,7 +59,7 @@ export interface LinkObserver {
  * The internal API that topologies, pub/sub, stores and reports use in addition to the node's public methods: processes
  * without a mailbox, connection events, and control over which peers stay connected.
  */
-export class ServiceHost implements NodeService {
+export class NodeInternals implements NodeService {
   /** The node's name. */
   readonly self: Atom
   /** The same name, split into its parts. */
@@ -149,7 +149,7 @@ export class ServiceHost implements NodeService {
   }
 
   /**
-   * Like {@link ServiceHost.follow}, for the Tsunagi peers in this node's cluster. A peer can join the cluster, and in
+   * Like {@link NodeInternals.follow}, for the Tsunagi peers in this node's cluster. A peer can join the cluster, and in
    * rare cases leave it, while its link stays up.
    */
   followCluster(observer: { joined(peer: Atom): void; left(peer: Atom): void }): () => void {
@@ -256,7 +256,7 @@ export class ServiceHost implements NodeService {
     this.#find(name)?.retryNow()
   }
 
-  /** Dials a wanted peer that has shown a sign of life. Unlike {@link ServiceHost.retryNow}, it keeps the backoff. */
+  /** Dials a wanted peer that has shown a sign of life. Unlike {@link NodeInternals.retryNow}, it keeps the backoff. */
   dialNow(name: string): void {
     this.#find(name)?.dialNow()
   }
