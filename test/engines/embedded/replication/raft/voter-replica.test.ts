@@ -122,6 +122,21 @@ describe('a voter', () => {
     expect(replica.table.lastApplied.sequence).toBe(141)
   })
 
+  it('that leads lets no follower infer the commit of an entry from an earlier term', () => {
+    const replica = voter()
+    lead(replica)
+    const term = { epoch: 8, loader: 'a' }
+    const reply = { kind: 'appended', term, currentTerm: term, sentAt: 1, recovered: true, incarnation: 1 } as const
+    for (const peer of ['b', 'c']) replica.receive(peer, { ...reply, matchIndex: 140, hint: 140 }, 1)
+    replica.tick(1001)
+
+    const appends = act(replica).flatMap((action) =>
+      action.kind === 'send' && action.message.kind === 'append' ? [action.message] : [],
+    )
+    expect(appends).not.toEqual([])
+    expect(appends.filter(({ commitIfStored }) => commitIfStored)).toEqual([])
+  })
+
   it('that follows infers a commit if its saved copy of a current-term entry completes the majority', () => {
     const replica = voter()
     greet(replica, 'b')
