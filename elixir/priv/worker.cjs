@@ -1375,7 +1375,6 @@ var Fun = class Fun extends TermObject {
 		return `#Fun<${quoteAtom(module.name)}.${index}.${String(oldUniq)}>`;
 	}
 };
-// src/erlang/term/js-values.ts
 var MARK_KEY = atom("__js__");
 var MARK_VALUE = atom("tsunagi");
 var STRUCT_FIELD = atom("__struct__");
@@ -2070,18 +2069,18 @@ var Decoder = class {
 	}
 	#marked(depth) {
 		const { bytes, position } = this;
-		const isTwice = bytes[position] === 108 && position + 5 < this.end && bytes.readUInt32BE(position + 1) === 0;
-		if (isTwice) this.position += 5;
+		const hasSecondMark = bytes[position] === 108 && position + 5 < this.end && bytes.readUInt32BE(position + 1) === 0;
+		if (hasSecondMark) this.position += 5;
 		const kind = this.u8();
 		if (kind === 116) {
 			const pairs = this.u32();
-			if (isTwice && this.#maps === "object") return this.#map(pairs, depth);
+			if (hasSecondMark && this.#maps === "object") return this.#map(pairs, depth);
 			this.#checkCount(pairs, 2, depth);
-			if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
-			if (isTwice) return this.#fillMap(new Map(), pairs, depth);
+			if (hasSecondMark && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
+			if (hasSecondMark) return this.#fillMap(new Map(), pairs, depth);
 			return this.#date(pairs, depth) ?? this.#struct(new Map(), pairs, depth);
 		}
-		if (isTwice && kind === 108 && bytes[position + 10] === 116 && bytes.readUInt32BE(position + 6) === 0) {
+		if (hasSecondMark && kind === 108 && bytes[position + 10] === 116 && bytes.readUInt32BE(position + 6) === 0) {
 			this.skip(5);
 			const pairs = this.u32();
 			const meta = pairs > 0 && this.#maps === "auto" ? this.#peekLabel() : void 0;
@@ -2089,7 +2088,7 @@ var Decoder = class {
 			const map = this.#map(pairs, depth);
 			return isMapLike(map) ? restoreRecord(map) : map;
 		}
-		if (kind === 109 && this.#binaries !== "string") return this.#markedBinary(this.u32(), isTwice);
+		if (kind === 109 && this.#binaries !== "string") return this.#markedBinary(this.u32(), hasSecondMark);
 		this.position--;
 		if (isIntegerTag(kind)) return BigInt(this.#term(depth));
 		if (!isAtomTag(kind)) return this.#tail([], depth);

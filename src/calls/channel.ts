@@ -128,16 +128,20 @@ export class CallChannel implements NodeService, CallerChannel {
   }
 
   #receive(node: Atom, message: wire.WireMessage, bytes: number): void {
-    const kind = message[0]
-    const id = message[1]
+    const kind = message[wire.KIND_FIELD]
+    const id = message[wire.ID_FIELD]
     if (typeof id !== 'number') return
 
     if (kind === wire.CALL) return this.#server.accept(node, id, message, bytes)
-    if (kind === wire.ACK) return this.#server.find(node, id)?.acknowledge(message[2])
-    if (kind === wire.CANCEL) return this.#server.find(node, id)?.withdraw(message[2] === true)
-    if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[2])
-    if (kind === wire.CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message.slice(3), bytes)
-    if (kind === wire.UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])
+    if (kind === wire.ACK) return this.#server.find(node, id)?.acknowledge(message[wire.ACK_COUNT_FIELD])
+    if (kind === wire.CANCEL)
+      return this.#server.find(node, id)?.withdraw(message[wire.CANCEL_HAS_FAILED_FIELD] === true)
+    if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[wire.EXTEND_TIMEOUT_FIELD])
+    if (kind === wire.CHUNK) {
+      const uploads = this.#server.find(node, id)?.uploads
+      return uploads?.push(message[wire.UPLOAD_INDEX_FIELD], message.slice(wire.CHUNK_VALUE_FIELD), bytes)
+    }
+    if (kind === wire.UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[wire.UPLOAD_INDEX_FIELD])
     if (kind === wire.CLOSED) return this.#refuseAfter(node, id)
     if (kind === wire.ASK_TIME) return this.transport.notify(node, [wire.TIME, this.core.options.clock.now()])
     if (kind === wire.TIME) return this.#server.receiveTime(node, id)

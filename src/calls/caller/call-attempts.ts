@@ -10,7 +10,7 @@
 // - The router hears once that an attempt is `released`. For a stream, that is when it opens rather than when it closes.
 import type { Atom, Term } from '../../erlang/term/index.ts'
 import { CallScope } from '../protocol/call-scope.ts'
-import { CANCEL, STREAM, type WireMessage } from '../protocol/wire.ts'
+import { CANCEL, KIND_FIELD, STREAM, type WireMessage } from '../protocol/wire.ts'
 import type { CallerChannel, TrackedCall } from './caller-channel.ts'
 
 /** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
@@ -111,7 +111,8 @@ export abstract class CallAttempts extends CallScope implements TrackedCall {
     const attempt: TrackedCall = {
       node,
       // A later attempt cannot be given the stream that this one has opened.
-      receive: (reply) => (this.isIdempotent || reply[0] === STREAM) && this.#switchTo(id, node).receive(reply, 0),
+      receive: (reply) =>
+        (this.isIdempotent || reply[KIND_FIELD] === STREAM) && this.#switchTo(id, node).receive(reply, 0),
       disconnected: () => this.isIdempotent && this.#switchTo(id, node).disconnected(),
       fail: (error) => this.fail(error),
     }

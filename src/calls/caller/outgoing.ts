@@ -228,15 +228,15 @@ export class TypedCall extends CallAttempts implements Expiring {
       transport.send(node, message)
     } catch (error) {
       this.endAttempt(false)
-      this.fail(EncodeError.of(error, 5))
+      this.fail(EncodeError.of(error, wire.ARGS_FIELD))
     }
     return true
   }
 
   /** Handles a message from the node of the current attempt. */
   receive(message: wire.WireMessage, bytes: number): void {
-    const kind = message[0]
-    const value = message[2]
+    const kind = message[wire.KIND_FIELD]
+    const value = message[wire.REPLY_FIELD]
     if (kind === wire.RESULT) {
       this.endAttempt(true)
       const failure = findTypeFailure(value)
@@ -248,7 +248,7 @@ export class TypedCall extends CallAttempts implements Expiring {
       this.endAttempt(true)
       return this.fail(this.restoreError(value), value)
     }
-    if (kind === wire.ITEM) return this.#receiveItems(message.slice(2), bytes)
+    if (kind === wire.ITEM) return this.#receiveItems(message.slice(wire.REPLY_FIELD), bytes)
     if (kind === wire.PULL) return this.#uploads?.pull(this.node as Atom, this.attemptId, value)
     if (this.isSettled) return
 

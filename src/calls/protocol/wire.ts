@@ -43,6 +43,39 @@ import { encodeAnyKeys } from './call-values.ts'
 /** A message's kind, its id, and the elements that follow. */
 export type WireMessage = readonly Term[]
 
+// The positions of the fields in the grammar above. They are separate constants rather than properties of an object, so
+// that the bundler replaces each use with the number.
+export const KIND_FIELD = 0
+/** Also the Now of `time`. */
+export const ID_FIELD = 1
+
+// The fields of `call`. A caller may leave out the later ones.
+export const SERVICE_FIELD = 2
+export const TARGET_FIELD = 3
+export const METHOD_FIELD = 4
+export const ARGS_FIELD = 5
+export const SIGNALS_FIELD = 6
+export const TRACE_TOKEN_FIELD = 7
+export const STARTED_AT_FIELD = 8
+export const TIMEOUT_FIELD = 9
+export const META_FIELD = 10
+export const UPLOADS_FIELD = 11
+export const READ_AHEAD_FIELD = 12
+export const INSISTS_FIELD = 13
+export const READ_AHEAD_BYTES_FIELD = 14
+
+// The fields of the caller's other messages.
+/** The Index of `chunk` and `uploaded`. */
+export const UPLOAD_INDEX_FIELD = 2
+/** The first Value of `chunk`. */
+export const CHUNK_VALUE_FIELD = 3
+export const ACK_COUNT_FIELD = 2
+export const CANCEL_HAS_FAILED_FIELD = 2
+export const EXTEND_TIMEOUT_FIELD = 2
+
+/** The field after the id in a callee's message, such as the Value of `result` or the first Value of `item`. */
+export const REPLY_FIELD = 2
+
 export const CALL = atom('call')
 export const ACK = atom('ack')
 export const CANCEL = atom('cancel')

@@ -5,12 +5,16 @@ import { type Atom, type Term, tuple } from '../../erlang/term/index.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import type { CallTransport } from '../protocol/transport.ts'
 import {
+  ARGS_FIELD,
   CLOSED,
   DECLINED,
   EXPIRED,
+  METHOD_FIELD,
+  SERVICE_FIELD,
   SYSTEM_LIMIT,
   snapshotMeta,
   UNAVAILABLE,
+  UPLOADS_FIELD,
   type WireMessage,
 } from '../protocol/wire.ts'
 import { CallerState } from './caller-state.ts'
@@ -72,7 +76,8 @@ export class CallServer {
   /** Handles a `call` message of `bytes` bytes. */
   accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
     const caller = this.#callers.get(node) ?? this.#addCaller(node)
-    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
+    if (typeof message[METHOD_FIELD] !== 'string' || !Array.isArray(message[ARGS_FIELD])) return
+    if (!(id > caller.lastId)) return
     caller.lastId = id
 
     const { clusters, options } = this.#served.core
@@ -87,10 +92,10 @@ export class CallServer {
     if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
 
     caller.calls.add(id, call)
-    if (Array.isArray(message[11])) call.openUploads(message[11])
-    if (call.isLate && this.#handlers.get(message[2])?.failsOver) caller.catchUp()
-    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
-    else this.#handle(call, message[2], bytes, now)
+    if (Array.isArray(message[UPLOADS_FIELD])) call.openUploads(message[UPLOADS_FIELD])
+    if (call.isLate && this.#handlers.get(message[SERVICE_FIELD])?.failsOver) caller.catchUp()
+    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[SERVICE_FIELD], bytes, clock.now()))
+    else this.#handle(call, message[SERVICE_FIELD], bytes, now)
   }
 
   #handle(call: IncomingCall, service: Term, bytes: number, now: number): void {

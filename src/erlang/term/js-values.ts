@@ -13,8 +13,8 @@
 // Only marked terms are converted back, so a struct that Elixir sends remains a plain object. There are two marks:
 //
 // - The wire mark is a LIST_EXT with no elements, whose tail is the term. BEAM nodes and earlier Tsunagi versions
-//   read it as the term itself, so Elixir gets a struct that equals its own. Two wire marks in a row identify a `Map`
-//   or a `Buffer`.
+//   read it as the term itself, so Elixir gets a struct that equals its own. The number of wire marks in a row tells
+//   the kind of value; see the constants below.
 // - The key mark is a map's first pair, `__js__ => tsunagi`. It replaces the wire mark if the receiver is known to run
 //   Tsunagi, because it survives when an earlier version decodes the value and then sends or stores it again.
 import { types } from 'node:util'
@@ -27,6 +27,15 @@ import { isBytes, isTermObject } from './type-guards.ts'
 
 /** The fields of the map that represents a value. */
 export type Struct = Readonly<Record<string, unknown>>
+
+/** The size of one wire mark: the LIST_EXT tag, and a 32-bit length of zero. */
+export const WIRE_MARK_BYTES = 5
+/** The number of wire marks before most marked values, such as a `Date`, a `bigint` or a `Uint8Array`. */
+export const VALUE_MARKS = 1
+/** The number of wire marks before a `Map` or a `Buffer`. With one, a map is a struct and a binary is a `Uint8Array`. */
+export const MAP_OR_BUFFER_MARKS = 2
+/** The number of wire marks before an Ecto record; see `ecto-records.ts`. */
+export const ECTO_RECORD_MARKS = 3
 
 export const MARK_KEY: Atom = atom('__js__')
 export const MARK_VALUE: Atom = atom('tsunagi')

@@ -1,4 +1,4 @@
-import { RESULT, type WireMessage } from '../../../calls/protocol/wire.ts'
+import { KIND_FIELD, REPLY_FIELD, RESULT, type WireMessage } from '../../../calls/protocol/wire.ts'
 import type { Term } from '../../../erlang/term/index.ts'
 import { ActorCall } from '../actor-call.ts'
 
@@ -36,7 +36,7 @@ export class MessageCall extends ActorCall {
   }
 
   override receive(message: WireMessage, bytes: number): void {
-    if (this.#sequence !== undefined && message[0] === RESULT && typeof message[2] === 'boolean') {
+    if (this.#sequence !== undefined && message[KIND_FIELD] === RESULT && typeof message[REPLY_FIELD] === 'boolean') {
       this.#sequence.lastChange = Math.max(this.#sequence.lastChange, this.number)
     }
     super.receive(message, bytes)
