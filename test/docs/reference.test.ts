@@ -140,7 +140,12 @@ describe('docs/guarantees/failure-modes.md', () => {
       'fault/store-locks',
       'fault/store-computing',
     ],
-    'A receiver is too slow': ['fault/slow-reader', 'erlang/process/mailbox', 'pubsub/mesh', 'pubsub/local-delivery'],
+    'A receiver is too slow': [
+      'fault/slow-reader',
+      'erlang/process/mailbox',
+      'pubsub/embedded/embedded-engine',
+      'pubsub/local-delivery',
+    ],
     'A network partition': [
       'fault/partition',
       'fault/store-partition',
@@ -152,10 +157,10 @@ describe('docs/guarantees/failure-modes.md', () => {
       'erlang/epmd/registration',
       'cluster/topology',
       'erlang/link/tls',
-      'engines/nats/store',
-      'engines/nats/pubsub',
+      'engines/nats/store/store',
+      'engines/nats/pubsub/pubsub',
     ],
-    'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor', 'erlang/process/process'],
+    'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor/supervisor', 'erlang/process/process'],
     'Rare conditions': ['erlang/epmd/takeover'],
   }
 

@@ -129,7 +129,7 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
       it('the database clients, whose errors decide the outcome of a write or a login', {
         timeout: 600_000,
       }, async () => {
-        const vitest = 'npx vitest run test/engines/database/{outcomes,postgres-passwords} --typecheck.enabled=false'
+        const vitest = 'npx vitest run test/engines/database/{outcomes,postgres/passwords} --typecheck.enabled=false'
         await run(vitest, top, { TSUNAGI_TEST_CLIENTS: project, TSUNAGI_OTP: 'none', TSUNAGI_TEST_REPORT: undefined })
       })
     }

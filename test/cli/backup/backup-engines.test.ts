@@ -1,0 +1,169 @@
+/** @module-tag long */
+import { join } from 'node:path'
+import { Queue, Worker } from 'bullmq'
+import { describe, expect, it } from 'vitest'
+import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
+import { inProcess } from '../../../src/cli/cli-node.ts'
+import { redis as redisEngine } from '../../../src/engines/database/redis/index.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import { remoteSteps } from '../../../src/store/backup/backup-server.ts'
+import type { Store } from '../../../src/store/store.ts'
+import { describeServer, POSTGRES, REDIS } from '../../engines/database/servers.ts'
+import { Cluster } from '../../support/cluster.ts'
+import { describeSkipped } from '../../support/tools.ts'
+import { Home, launch, outcome } from '../support.ts'
+
+const SESSIONS = Number(process.env.TSUNAGI_BACKUP_SESSIONS ?? 5000)
+const JOBS = SESSIONS / 10
+const wait = { timeout: 120_000 }
+
+const sessionData = (i: number): string => JSON.stringify({ user: i, cart: 'x'.repeat(1000) })
+const nextFence = (store: Store): Promise<number> => store.lock('invoices', ({ fence }) => fence, wait)
+
+async function addSessions(store: Store, count: number): Promise<void> {
+  for (let start = 0; start < count; start += 1000) {
+    const page = Array.from({ length: 1000 }, (_, i) => [`session ${start + i}`, sessionData(start + i)] as const)
+    await store.putMany(page, { ttl: 3_600_000, ...wait })
+  }
+}
+
+async function countIntactSessions(store: Store): Promise<number> {
+  let count = 0
+  for await (const [key, { value, expiresAt }] of store.scan()) {
+    if (value === sessionData(Number(key.split(' ')[1])) && expiresAt !== undefined) count++
+  }
+  return count
+}
+
+/** Starts the built command. Except with a directory, its heap is smaller than 100,000 sessions. */
+function start(cluster: Cluster, command: string, target: string, ...args: string[]) {
+  const env = target.startsWith('file:') ? {} : { NODE_OPTIONS: '--max-old-space-size=64' }
+  return launch(['store', command, target, ...args], { epmdPort: cluster.epmdPort, cookie: cluster.cookie, env })
+}
+
+async function succeed(...args: Parameters<typeof start>): Promise<string> {
+  await using command = start(...args)
+  const { code, text } = await outcome(command)
+  expect(code, text).toBe(0)
+  return text
+}
+
+const TITLE = 'moving an application between engines'
+const missing = [...POSTGRES.missing, ...REDIS.missing]
+if (missing.length > 0) describeSkipped(TITLE, missing, moving)
+else describe(TITLE, moving)
+
+function moving(): void {
+  it('keeps sessions, queues and rising fencing tokens on every engine', { timeout: 1_200_000 }, async () => {
+    using home = new Home()
+    await using postgres = await POSTGRES.start()
+    await using redis = await REDIS.start()
+    await using cluster = await Cluster.create()
+    const openQueue = (node: TsunagiNode) => new Queue('emails', { connection: node as never }, createTsunagiBackend)
+    const transfer = (command: string, target: string) =>
+      Promise.all(
+        ['sessions', 'bullmq'].map((store) =>
+          succeed(cluster, command, target, join(home.path, store), '--store', store),
+        ),
+      )
+
+    const first = await cluster.start('first')
+    await addSessions(first.store({ name: 'sessions' }), SESSIONS)
+    const queue = openQueue(first)
+    await queue.addBulk(Array.from({ length: JOBS }, (_, i) => ({ name: 'welcome', data: { to: i } })))
+    await queue.add('reminder', {}, { delay: 3_600_000 })
+    await transfer('export', first.name)
+    let fence = await nextFence(first.store({ name: 'sessions' }))
+    await queue.close()
+    await first.close()
+
+    /** Checks the data on a node, and processes one job. */
+    const check = async (node: TsunagiNode, processed: number): Promise<void> => {
+      const sessions = node.store({ name: 'sessions' })
+      await sessions.ready(wait)
+      expect(await countIntactSessions(sessions)).toBe(SESSIONS)
+      const previousFence = fence
+      fence = await nextFence(sessions)
+      expect(fence).toBeGreaterThan(previousFence)
+
+      const queue = openQueue(node)
+      const counts = await queue.getJobCounts('waiting', 'delayed', 'completed')
+      expect(counts).toEqual({ waiting: JOBS - processed, delayed: 1, completed: processed })
+      const worker = new Worker('emails', null, { connection: node as never }, createTsunagiBackend)
+      const job = await worker.getNextJob('token')
+      expect(job?.data).toEqual({ to: processed })
+      await job?.moveToCompleted('sent', 'token', false)
+      await Promise.all([worker.close(), queue.close()])
+      await node.close()
+    }
+
+    const urls = [`file:${home.path}/data`, postgres.url, redis.url]
+    for (const [i, url] of urls.entries()) {
+      await transfer('import', url)
+      await check(await cluster.start(`app${i}`, { stores: url }), i)
+      await transfer('export', url)
+    }
+
+    const last = await cluster.start('last')
+    for (const name of ['sessions', 'bullmq']) last.store({ name })
+    await transfer('import', last.name)
+    await check(last, urls.length)
+  })
+}
+
+for (const kind of [POSTGRES, REDIS]) {
+  describeServer(kind, 'exports and imports', (server) => {
+    it('an import that is killed resumes where it stopped', async () => {
+      using home = new Home()
+      await using cluster = await Cluster.create()
+      const file = join(home.path, 'backup')
+      const source = await cluster.start('source')
+      await addSessions(source.store({ name: 'killed' }), 10_000)
+      await succeed(cluster, 'export', source.name, file, '--store', 'killed')
+
+      const node = await cluster.start('target', { stores: server().url })
+      const target = node.store({ name: 'killed', keep: 'none' })
+      const watch = target.watch('session 1000')
+      // Each page passes through this process, so the import cannot finish while the test is starved of CPU time.
+      await using killed = start(cluster, 'import', node.name, file)
+      for await (const { type } of watch) if (type === 'put') break
+      killed.kill('SIGKILL')
+      await killed.exited
+
+      expect(await succeed(cluster, 'import', server().url, file)).toContain('resumed an interrupted import')
+      expect(await countIntactSessions(target)).toBe(10_000)
+    })
+
+    it("an export that scans the server fails if a service's state changes meanwhile", async () => {
+      await using cluster = await Cluster.create()
+      const app = await cluster.start('app', { stores: server().url })
+      app.store({ name: 'busy' }).service('counter', (state) => ({ handleCall: (n) => void state.set('last', n) }))
+      await app.service('counter').call(1, wait)
+      const reader = await cluster.start('reader', { stores: server().url })
+      reader.store({ name: 'busy', keep: 'none' })
+
+      const exporting = inProcess(reader, async (self) => {
+        const session = await remoteSteps(self, reader.name, 'busy', wait.timeout)
+        await session.startExport()
+        await app.service('counter').call(2, wait)
+        await session.readPage()
+      })
+      await expect(exporting).rejects.toThrow('the state of the service counter changed during the export')
+    })
+  })
+}
+
+describeServer(REDIS, '--prefix', (server) => {
+  it('selects the keys that are exported and imported', async () => {
+    using home = new Home()
+    await using cluster = await Cluster.create()
+    const file = join(home.path, 'backup')
+    const open = async (prefix: string) =>
+      (await cluster.start(prefix, { stores: { engine: redisEngine(server().url, { prefix }) } })).store()
+    await (await open('old')).put('k', 1, wait)
+
+    await succeed(cluster, 'export', server().url, file, '--prefix', 'old')
+    await succeed(cluster, 'import', server().url, file, '--prefix', 'new')
+    expect(await (await open('new')).get('k', wait)).toBe(1)
+  })
+})
