@@ -24,6 +24,27 @@ const changes = fc.record({
   more: fc.uint8Array({ maxLength: 20 }),
 })
 
+/**
+ * A resolver ignores a reply that matches no query, so such a lookup ends only when the clock reaches its timeout. The
+ * clock advances only while the server is idle, because a valid reply must never lose a race against it.
+ */
+async function settle<T>(
+  discovery: T,
+  server: NameServer,
+  clock: FakeClock,
+): Promise<PromiseSettledResult<Awaited<T>>> {
+  let outcome: PromiseSettledResult<Awaited<T>> | undefined
+  void Promise.allSettled([discovery]).then(([result]) => {
+    outcome = result
+  })
+  while (outcome === undefined) {
+    // A lookup first reads resolv.conf, and sets its timers when it sends a query.
+    const hasAsked = clock.pending > 0
+    if ((await server.isIdle()) && hasAsked && outcome === undefined) clock.advance(10_000)
+  }
+  return outcome
+}
+
 it.each([
   ['dnsSrv', (servers: string[]) => dnsSrv({ query: 'app.test.', ports: true, servers })],
   ['dns', (servers: string[]) => dns({ query: 'app.test.', names: 'hostname', servers })],
@@ -34,27 +55,23 @@ it.each([
   let [found, refused] = [0, 0]
   await fc.assert(
     fc.asyncProperty(changes, async ({ bytes, length, more }) => {
-      const clock = new FakeClock()
-      let timeouts: NodeJS.Timeout | undefined
       server.spoil = (rest) => {
-        // A reply that matches no query is ignored until the timeout, and a discovery can send several queries in turn.
-        timeouts ??= setInterval(() => clock.advance(10_000), 20)
         const spoilt = Buffer.concat([rest.subarray(0, length), more])
         for (const [at, bits] of bytes) if (at < spoilt.length) spoilt[at] = (spoilt[at] as number) ^ bits
         return spoilt
       }
-      try {
-        const answer = await strategy.discover(strategyContext({ self: 'app@10.0.0.9', clock }))
-        const { nodes, rejected } = new DiscoveredNodes(100).take(answer, policy)
+      const clock = new FakeClock()
+      const outcome = await settle(strategy.discover(strategyContext({ self: 'app@10.0.0.9', clock })), server, clock)
+
+      if (outcome.status === 'fulfilled') {
+        const { nodes, rejected } = new DiscoveredNodes(100).take(outcome.value, policy)
         for (const name of nodes.keys()) expect(splitNodeName(name)?.alive).toBe('app')
         found += nodes.size
         refused += rejected.length
-      } catch (error) {
-        expect(error).toBeInstanceOf(Error)
-        expect((error as Error).message).not.toBe('')
+      } else {
+        expect(outcome.reason).toBeInstanceOf(Error)
+        expect(outcome.reason.message).not.toBe('')
         refused++
-      } finally {
-        clearInterval(timeouts)
       }
       expect(clock.pending).toBe(0)
     }),

@@ -1,6 +1,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
+import { setImmediate } from 'node:timers/promises'
 
 /** Record types and their numbers. Source: RFC 1035, 3596, 2782. */
 const TYPES: Readonly<Record<number, string>> = { 1: 'A', 12: 'PTR', 28: 'AAAA', 33: 'SRV' }
@@ -11,6 +12,9 @@ const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, RE
  * TCP, where nothing listens.
  */
 export type DnsReply = readonly string[] | keyof typeof RCODES | 'silence' | 'garbage' | 'truncated'
+
+/** A datagram that the server sends to itself. It is too short to be a query. */
+const MARKER = Buffer.from('marker')
 
 /** A UDP DNS server that gives any reply that a test needs, even invalid ones. */
 export class NameServer implements AsyncDisposable {
@@ -24,12 +28,14 @@ export class NameServer implements AsyncDisposable {
   /** Modifies each reply after its first two bytes. */
   spoil: (rest: Buffer) => Buffer = (rest) => rest
   readonly #socket: Socket
+  #onMarker: (() => void) | undefined
 
   private constructor(socket: Socket, zone: Readonly<Record<string, DnsReply>>) {
     this.#socket = socket
     this.port = socket.address().port
     this.zone = zone
     socket.on('message', (packet, { port, address }) => {
+      if (packet.equals(MARKER)) return this.#onMarker?.()
       const answer = this.#answer(packet)
       if (answer === undefined) return
       const spoilt = Buffer.concat([answer.subarray(0, 2), this.spoil(answer.subarray(2))])
@@ -47,6 +53,24 @@ export class NameServer implements AsyncDisposable {
   /** The server's address, in the format that the `servers` option expects. */
   get address(): string {
     return `127.0.0.1:${this.port}`
+  }
+
+  /**
+   * Whether this process's resolvers have read every reply, and have sent no further query. A lookup that is still
+   * pending then can only time out. This relies on the order of datagrams on the loopback interface, and not on time.
+   */
+  async isIdle(): Promise<boolean> {
+    const queries = this.asked.length
+    // The first marker follows the replies, and the second follows any queries that those replies have caused.
+    for (let i = 0; i < 2; i++) {
+      await new Promise<void>((resolve) => {
+        this.#onMarker = resolve
+        this.#socket.send(MARKER, this.port, '127.0.0.1')
+      })
+      // Node.js passes on a resolver's results only after it has read from all sockets.
+      await setImmediate()
+    }
+    return this.asked.length === queries
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
