@@ -182,6 +182,7 @@ describeReleased('a released node and a current node', (released) => {
     ])
     const b = await open('b', second)
     await a.node.connect(b.node.name)
+    await b.store.ready({ nodes: 1, timeout: 30_000 })
     await seen(() => expect(b.store.peek('gone')).toBe(0))
     for (let round = 0; round < 2; round++) {
       a.node.disconnect(b.node.name)
@@ -239,6 +240,7 @@ describeReleased('a released node and a current node', (released) => {
     await c.store.put('two', 22)
     all.two = 22
     const again = await open('a', rest)
+    await again.store.ready({ nodes: 2, timeout: 30_000 })
     for (const one of [again, b, c]) await check(one)
   })
 
