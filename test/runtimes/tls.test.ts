@@ -1,11 +1,13 @@
 /** @module-tag long */
 // Bun and Deno have their own TLS stacks. The peers here trust the node under test, so only that node can refuse.
 import { execFileSync } from 'node:child_process'
+import { X509Certificate } from 'node:crypto'
 import { appendFileSync, copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TlsOptions } from '../../src/index.ts'
 import { TlsAuthority } from '../interop/support/tls-authority.ts'
 import { Authority, loopbackNames } from '../support/certificates.ts'
+import { MALFORMATIONS, toPem } from '../support/malformed-certificates.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
@@ -21,6 +23,14 @@ const INVALID = [
   ['premature', ['ERR_CONNECT_TLS_EXPIRED', /not valid yet/]],
   ['self-signed', UNTRUSTED],
   ['foreign', UNTRUSTED],
+] as const
+
+/** The description, key and signing flags of CAs that are valid but less common. */
+const AUTHORITIES = [
+  ['RSA', 'rsa:2048', '-sha512'],
+  ['RSA-PSS', 'rsa:2048', '-sha384 -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest'],
+  ['P-521', 'ec -pkeyopt ec_paramgen_curve:P-521', '-sha512'],
+  ['Ed25519', 'ed25519', '-set_serial 1'],
 ] as const
 
 const newKey = (file: string, name = file): string =>
@@ -114,7 +124,7 @@ describeOtp('TLS', (release) => {
       await dialing.connect(NAME)
       expect(await ask(subject, 'connect', dialed.name)).toBe('connected')
       expect(await ask(subject, 'links')).toMatchObject([{ verified: true }, { verified: true }])
-      if (runtime === 'Deno') await subject.waitForOutput(/accepts some malformed certificates/)
+      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
     })
 
     it('refuses a peer that does not use TLS, in both directions', async () => {
@@ -185,18 +195,51 @@ describeOtp('TLS', (release) => {
         expect(await ask(subject, 'connect', peer.name), certificate).toMatchObject({ code })
         await expect(peer.connect(NAME), certificate).rejects.toThrow()
       }
-      const outcome = await ask(subject, 'connect', (await startPeer('old')).name)
-      expect(outcome).toEqual(runtime === 'Deno' ? expect.objectContaining({ code: UNTRUSTED[0] }) : 'connected')
+      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
+      expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
+      if (runtime === 'Deno') await subject.waitForOutput(/"CN=old" has X.509 version 1, so an attacker/)
     })
 
-    it('refuses a server that lacks the key of its version 1 certificate', async () => {
-      sign('copied', 'ca')
+    it.each(Object.entries(MALFORMATIONS))('refuses a dialed peer whose certificate has %s', async (_, malform) => {
+      // A copy of a valid certificate without its key, and a certificate from another CA with the trusted one's name.
+      openssl(`req -x509 ${newKey('namesake', 'authority')} -out namesake.crt`)
+      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=critical,CA:FALSE')
+      sign('forged', 'namesake', '-days 2 -extfile leaf.ext')
+      sign('copied', 'ca', '-days 2 -extfile leaf.ext')
       copyFileSync(authority.at('foreign.key'), authority.at('copied.key'))
-      const [subject, erl] = await Promise.all([
-        start(runtime, { checkHost: false }),
-        scene.erl({ args: authority.args({}, 'copied') }),
-      ])
-      expect(await ask(subject, 'connect', erl.name)).toMatchObject({ code: expect.stringMatching(/_TLS/) })
+
+      const subject = await start(runtime, { checkHost: false })
+      for (const name of ['forged', 'copied']) {
+        const file = authority.at(`${name}.crt`)
+        writeFileSync(file, toPem(malform(new X509Certificate(readFileSync(file)).raw)))
+        await using erl = await scene.erl({ args: authority.args({}, name) })
+        expect(await ask(subject, 'connect', erl.name), name).toMatchObject({ code: expect.stringMatching(/_TLS/) })
+      }
+    })
+
+    it.each(AUTHORITIES)('accepts a chain from a CA with %s', async (_, key, signing) => {
+      openssl(`req -x509 -newkey ${key} -nodes -subj /CN=authority -keyout root.key -out root.crt`)
+      writeFileSync(authority.at('ca.ext'), 'basicConstraints=critical,CA:TRUE')
+      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
+      sign('upper', 'root', `-days 2 -extfile ca.ext ${signing}`)
+      sign('lower', 'upper', '-days 2 -extfile ca.ext')
+      sign('deep', 'lower', '-days 2 -extfile leaf.ext')
+      // Two trusted roots have one name, and the peer sends its CAs out of order.
+      const [caFile, certFile] = [bundle('roots', 'ca', 'root'), bundle('chain', 'deep', 'upper', 'lower')]
+
+      const subject = await start(runtime, { caFile, checkHost: false })
+      expect(await ask(subject, 'connect', (await startPeer('deep', { certFile })).name)).toBe('connected')
+      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
+    })
+
+    it('accepts a peer under a CA with a very large RSA key, which Deno warns about', async () => {
+      openssl('req -x509 -newkey rsa:4104 -nodes -subj /CN=large -keyout large.key -out large.crt')
+      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
+      sign('under-large', 'large', '-days 2 -extfile leaf.ext')
+
+      const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'large'), checkHost: false })
+      expect(await ask(subject, 'connect', (await startPeer('under-large')).name)).toBe('connected')
+      if (runtime === 'Deno') await subject.waitForOutput(/"CN=large" has a key that Deno cannot load/)
     })
 
     it("accepts a chain under a version 1 root that has not issued this node's own certificate", async () => {
@@ -204,10 +247,8 @@ describeOtp('TLS', (release) => {
       openssl('x509 -req -in old-root.csr -signkey old-root.key -days 2 -out old-root.crt')
       writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
       sign('under-old-root', 'old-root', '-days 2 -extfile leaf.ext')
-      const caFile = authority.at('both-roots.crt')
-      writeFileSync(caFile, ['ca.crt', 'old-root.crt'].map((file) => readFileSync(authority.at(file))).join(''))
 
-      const subject = await start(runtime, { caFile, checkHost: false })
+      const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'old-root'), checkHost: false })
       expect(await ask(subject, 'connect', (await startPeer('under-old-root')).name)).toBe('connected')
     })
 
@@ -229,6 +270,13 @@ describeOtp('TLS', (release) => {
   function sign(name: string, issuer: string, flags = '-days 2'): void {
     openssl(`req ${newKey(name)} -out ${name}.csr`)
     openssl(`x509 -req -in ${name}.csr -CA ${issuer}.crt -CAkey ${issuer}.key ${flags} -out ${name}.crt`)
+  }
+
+  /** Joins certificates in one file, and returns its path. */
+  function bundle(name: string, ...certificates: string[]): string {
+    const file = authority.at(`${name}.crt`)
+    writeFileSync(file, certificates.map((each) => readFileSync(authority.at(`${each}.crt`))).join(''))
+    return file
   }
 
   function startPeer(certificate: string, tls?: TlsOptions): Promise<TestNode> {

@@ -1,75 +1,106 @@
-// Deno's TLS client (as of 2.9) cannot parse X.509 certificates older than version 3. If a server's chain contains
-// one, Deno only compares the issuers' names, and accepts forged signatures and expired certificates. If it is the
-// server's own, Deno does not even check that the server has its key, which nothing here can make up for. So the only
-// such certificate that is accepted is a trusted CA's, and the chain up to it is verified here.
+// Deno's TLS client (as of 2.9) has a fallback for certificates that it cannot parse, and a peer can provoke it with
+// one stray byte. It then only compares the issuers' names, and does not check that the peer has its certificate's key.
 //
-// Deno does the same for a certificate with a faulty encoding, which this file cannot reliably detect. Hence the warning.
-import { X509Certificate } from 'node:crypto'
+// So on Deno, a dialed peer's certificate must be, byte for byte, one that a trusted CA has signed. That leaves the peer
+// no way to make it unparsable, and Deno's own checks apply. This file adds to those checks; it does not replace them.
+import { constants, type KeyObject, verify, X509Certificate } from 'node:crypto'
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls'
 import { warnOnce } from '../../base/options.ts'
 import { wallClock } from '../../base/timers.ts'
 import { parseCertificates } from './tls-certificate.ts'
 import type { TlsSettings } from './tls-credentials.ts'
+import { type SignedCertificate, splitCertificate } from './tls-der.ts'
 
-/** Version 1 is what `openssl x509 -req` writes without extensions, before OpenSSL 3.2. */
-export const OLD_VERSION_CODE = 'UNSUPPORTED_CERTIFICATE_VERSION'
+interface SentCertificate extends SignedCertificate {
+  readonly x509: X509Certificate
+}
 
-const UNVERIFIED_SERVER =
-  'Deno accepts some malformed certificates from the peers that it dials, so TLS does not protect this node from an ' +
-  'attacker on the network. See docs/operate/tls.md#use-bun-or-deno'
+const UNTRUSTED_CODE = 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'
 
 /** Returns an error code if the runtime has accepted a dialed peer's chain that is not valid. */
 export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): string | undefined {
   if (process.versions.deno === undefined) return undefined
-  warnOnce(UNVERIFIED_SERVER, 'TSUNAGI_DENO_TLS')
-  const chain = peerChain(socket)
-  if (chain.length > 0 && chain.every(isVersion3)) return undefined
+  const [leaf, ...others] = peerChain(socket)
+  if (leaf === undefined) return UNTRUSTED_CODE
 
-  const trusted = parseCertificates(clientCa).map(({ fingerprint256 }) => fingerprint256)
   const now = wallClock()
-  for (const [index, certificate] of chain.entries()) {
-    if (now < Date.parse(certificate.validFrom)) return 'CERT_NOT_YET_VALID'
-    if (now > Date.parse(certificate.validTo)) return 'CERT_HAS_EXPIRED'
-    if (!isVersion3(certificate)) {
-      return index > 0 && trusted.includes(certificate.fingerprint256) ? undefined : OLD_VERSION_CODE
-    }
+  const error = validityError(leaf.x509, now)
+  if (error !== undefined) return error
 
-    const issuer = chain[index + 1]
-    if (issuer === undefined || !(issuer.ca || trusted.includes(issuer.fingerprint256))) break
-    if (!isSignedBy(certificate, issuer)) break
-  }
-  return 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'
+  const intermediates = others.filter(
+    (each): each is SentCertificate => each?.x509.ca === true && validityError(each.x509, now) === undefined,
+  )
+  if (!chainsTo(parseCertificates(clientCa), leaf, intermediates)) return UNTRUSTED_CODE
+  if (!leaf.isVersion3) warnUnverified(leaf.x509, 'has X.509 version 1', 'Reissue it as version 3')
+  return undefined
 }
 
-/** On Deno, this is everything that the peer sent, in order, followed by the trusted CA that the last one names. */
-function peerChain(socket: TLSSocket): X509Certificate[] {
+/** The certificates that the peer sent, its own first. A malformed one is undefined. */
+function peerChain(socket: TLSSocket): (SentCertificate | undefined)[] {
   const chain = new Set<DetailedPeerCertificate>()
-  for (let next = socket.getPeerCertificate(true); next?.raw && !chain.has(next); next = next.issuerCertificate) {
-    chain.add(next)
-  }
   try {
-    return Array.from(chain, ({ raw }) => new X509Certificate(raw))
+    for (let next = socket.getPeerCertificate(true); next?.raw && !chain.has(next); next = next.issuerCertificate) {
+      chain.add(next)
+    }
+    return Array.from(chain, ({ raw }) => {
+      const [signed, x509] = [splitCertificate(Buffer.from(raw)), new X509Certificate(raw)]
+      // The constructor prefers a PEM block anywhere in its input.
+      return signed !== undefined && x509.raw.equals(raw) ? { ...signed, x509 } : undefined
+    })
   } catch {
-    // An empty chain is refused.
     return []
   }
 }
 
-function isSignedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+function validityError({ validFrom, validTo }: X509Certificate, now: number): string | undefined {
+  if (now < Date.parse(validFrom)) return 'CERT_NOT_YET_VALID'
+  return now > Date.parse(validTo) ? 'CERT_HAS_EXPIRED' : undefined
+}
+
+/** Searches from the trusted CAs downward, so that it uses only keys that are already known to be authentic. */
+function chainsTo(trusted: X509Certificate[], leaf: SentCertificate, intermediates: SentCertificate[]): boolean {
+  const authentic = new Set(trusted)
+  for (const issuer of authentic) {
+    if (issuer.raw.equals(leaf.x509.raw) || isSignedBy(leaf, issuer)) return true
+    for (const each of intermediates) {
+      if (!authentic.has(each.x509) && isSignedBy(each, issuer)) authentic.add(each.x509)
+    }
+  }
+  return false
+}
+
+function isSignedBy({ x509, content, signature }: SentCertificate, issuer: X509Certificate): boolean {
+  if (x509.issuer !== issuer.subject) return false
+  const key = publicKeyOf(issuer)
+  if (key === undefined) {
+    warnUnverified(issuer, 'has a key that Deno cannot load', 'Use an EC key, or RSA with at most 4,096 bits')
+    return true
+  }
+
+  // Deno's `X509Certificate.verify()` fails for RSA-PSS and P-521, which its TLS client accepts.
+  const pss = { key, padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_DIGEST }
+  const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : ['sha256', 'sha384', 'sha512']
+  const schemes = key.asymmetricKeyType === 'rsa' ? [key, pss] : [key]
   try {
-    return certificate.verify(issuer.publicKey)
+    return hashes.some((hash) => schemes.some((scheme) => verify(hash, content, scheme, signature)))
   } catch {
-    // The peer chose the algorithm, which Deno may not support.
     return false
   }
 }
 
-/** `[0] INTEGER 2`, the first field of a version 3 certificate. Source: RFC 5280, section 4.1. */
-const VERSION_3 = Buffer.from('a003020102', 'hex')
+function publicKeyOf(certificate: X509Certificate): KeyObject | undefined {
+  try {
+    return certificate.publicKey
+  } catch {
+    return undefined
+  }
+}
 
-function isVersion3({ raw }: X509Certificate): boolean {
-  // The field is inside two DER sequences. A length above 127 is preceded by its size in bytes.
-  const skipHeader = (at: number): number => at + 2 + Math.max(0, raw.readUInt8(at + 1) - 0x80)
-  const start = skipHeader(skipHeader(0))
-  return raw.subarray(start, start + VERSION_3.length).equals(VERSION_3)
+/** For a limit of the user's own certificates. Refusing them would disconnect clusters that work on 1.0.0. */
+function warnUnverified({ subject }: X509Certificate, problem: string, advice: string): void {
+  warnOnce(
+    `the certificate ${JSON.stringify(subject)} ${problem}, so an attacker on the network could impersonate a peer ` +
+      `that this node dials on Deno. ${advice}. See docs/operate/tls.md#use-bun-or-deno`,
+    'TSUNAGI_DENO_TLS',
+  )
 }
