@@ -36,6 +36,14 @@ it('doubles the delay between failed wakes up to a minute, and starts over on re
   expect(clock.pending).toBe(0)
 })
 
+it('starts over with the shortest delay after a wake that has run the alarm', async () => {
+  // The fourth wake runs the alarm, but the change to its key does not arrive.
+  const results = [undefined, undefined, undefined, null]
+  const { alarms, run } = setUp({ wake: async () => results.shift() })
+  alarms.changed('a', 1000)
+  expect(await run(16)).toEqual([1, 2, 4, 8, 9, 11, 15])
+})
+
 it('suspends a deferred alarm until its time, or until its key is written', async () => {
   const { alarms, run } = setUp()
   alarms.changed('a', 1000)
