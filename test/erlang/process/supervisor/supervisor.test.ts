@@ -1,3 +1,6 @@
+import { once } from 'node:events'
+import { createServer, get, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { beforeEach, describe, expect, it } from 'vitest'
 import { GenServer, type ServerProcess } from '../../../../src/erlang/process/gen-server.ts'
 import type { Process } from '../../../../src/erlang/process/process.ts'
@@ -456,6 +459,32 @@ describe('a supervisor', () => {
     expect(a.system.counts).toEqual({ processes: 0, names: 0, references: 0, peers: 0 })
   })
 
+  it("answers the requests of OTP's supervisor module, but starts no child that a peer chooses", async () => {
+    await using supervisor = await a.system.supervise({ children: [worker('a'), worker('b')] })
+    const self = await within(a.system)
+    const ask = (request: string, id?: string) =>
+      self.call(supervisor.pid, id === undefined ? atom(request) : tuple(atom(request), id))
+    const failure = (reason: string) => tuple(atom('error'), atom(reason))
+    const described = (id: string, pid: Term) => tuple(id, pid, atom('worker'), [atom('gen_server')])
+
+    expect(await ask('delete_child', 'b')).toEqual(failure('running'))
+    expect(await ask('terminate_child', 'b')).toBe(atom('ok'))
+    expect(await ask('which_children')).toEqual([
+      described('b', undefined),
+      described('a', await pidOf(supervisor, 'a')),
+    ])
+    expect(await ask('count_children')).toEqual(
+      Object.entries({ specs: 2, active: 1, supervisors: 0, workers: 2 }).map(([what, n]) => tuple(atom(what), n)),
+    )
+
+    expect(await ask('restart_child', 'b')).toEqual(tuple(atom('ok'), await pidOf(supervisor, 'b')))
+    await ask('terminate_child', 'a')
+    expect(await ask('delete_child', 'a')).toBe(atom('ok'))
+    expect(await ask('which_child', 'a')).toEqual(failure('not_found'))
+    expect(await ask('start_child', 'c')).toEqual(failure('not_allowed'))
+    expect(events).toEqual(['+a', '+b', '-b', '+b', '-a'])
+  })
+
   it('is not confused with a plain registered server', async () => {
     await a.system.start({}, { name: 'server' })
     for (const of of ['server', 'nobody', a.system.pid]) {
@@ -517,6 +546,23 @@ describe('a supervised resource', () => {
     a.system.exit(pid, BOOM)
     await until(() => !a.system.isAlive(pid))
     expect(events).toEqual(['closed'])
+  })
+
+  it('is an HTTP server that finishes a running request before it counts as closed', async () => {
+    const server = createServer().on('close', () => events.push('server closed'))
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const supervisor = await a.system.supervise({ children: [{ id: 'http', start: () => server, shutdown: 60_000 }] })
+    const request = get({ host: '127.0.0.1', port: (server.address() as AddressInfo).port })
+    const [, response] = (await once(server, 'request')) as [unknown, ServerResponse]
+
+    const closing = supervisor.close().then(() => events.push('supervisor closed'))
+    await until(() => !server.listening)
+    await settled()
+    response.end()
+    const [reply] = await once(request, 'response')
+    reply.resume()
+    await closing
+    expect([reply.statusCode, ...events]).toEqual([200, 'server closed', 'supervisor closed'])
   })
 
   it('must have a close method', async () => {
