@@ -53,9 +53,16 @@ import { TickScheduler } from './tick-scheduler.ts'
  * A replica is a deterministic state machine with no clock, disk or network, so that it can be tested in simulation.
  * The engine calls a method for each event, passing the monotonic time, and then executes `actions`. It calls `flush`
  * at the end of each event loop turn, which batches that turn's entries into one message per follower and one save.
+ *
+ * The invariants beside the fields hold between events.
  */
 export abstract class Replica {
+  /**
+   * The state machine. Invariant: `log.base <= table.lastApplied <= log.last`, and the log has that version at that index.
+   * With members, the table has exactly the entries up to {@link commitIndex}. Without members, it has the whole log.
+   */
   readonly table: Table
+  /** Invariant: while it has released the table's entries, the replica neither starts to lead nor sends a join. */
   readonly outdated: OutdatedTable
   /** The owner ID of this node's ephemeral values. */
   readonly owner: number
@@ -64,7 +71,12 @@ export abstract class Replica {
   /** Tells the engine when to call {@link Replica.tick} next. */
   readonly ticks: TickScheduler
   readonly options: ReplicaOptions
+  /**
+   * Invariant: indexes are consecutive, and an entry is trimmed only after it is applied. An applied entry is never
+   * truncated: only a snapshot can replace it.
+   */
   readonly log = new Log()
+  /** Invariant: `persistence.savedIndex <= log.last.sequence`. */
   readonly persistence: Persistence
   /** This node's pending requests to the leader. */
   readonly requests: ClientRequests
@@ -73,42 +85,66 @@ export abstract class Replica {
    * only while {@link logGaps} stays the same.
    */
   readonly leasedKeys = new Map<string, { hasSeenDeletion: boolean }>()
-  /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. */
+  /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. Never decreases. */
   logGaps = 0
-  /** The nodes that have sent a hello. */
+  /**
+   * The nodes that have sent a compatible hello, and have not disconnected or said goodbye since. Of any other node, only
+   * a hello is handled.
+   */
   readonly peers = new Map<string, PeerInfo>()
   readonly owners: EphemeralOwners
-  /** The term in which this node currently follows or leads. */
+  /**
+   * The term in which this node follows or leads, or last did. Invariant: on a leader, the last log entry has this term.
+   * With members, it never decreases, and is never later than `Voter.currentTerm`.
+   */
   leaderTerm: RaftTerm = noTerm
-  /** The current leader, if it is known and accepts writes. The public API calls it the loader. */
+  /**
+   * The current leader, if it is known and accepts writes. The public API calls it the loader. Invariant: it names this
+   * node whenever {@link acceptsWrites} is true. It changes only in {@link setLeader}, so that no request misses a change.
+   */
   leader: string | undefined
   /** The last leader other than this node. */
   lastLeader: string | undefined
-  /** The highest index that a majority has stored. */
+  /**
+   * The highest index that a majority is known to have stored. Invariant: on a leader, `commitIndex <= log.last.sequence`.
+   *
+   * - With members, it equals `table.lastApplied.sequence`, and decreases only if a snapshot replaces a diverged history.
+   * - Without members, it refers to the selected leader's log, so it returns to 0 whenever this node joins or leaves a
+   *   leader, or starts to lead. On a follower that is catching up, it can be beyond the end of the log.
+   */
   commitIndex = 0
-  /** The highest index that all nodes have stored. */
+  /**
+   * The highest index that all nodes are known to have stored. Invariant: on a leader, `allIndex <= commitIndex`. A new
+   * leader starts from 0 and its followers copy its value, so it can decrease.
+   */
   allIndex = 0
   /** Why writes that add data are rejected: this node or a peer is short of memory. Set by the engine. */
   full: string | undefined
   /** Set by the engine. */
   quota: Quota = { bytes: Number.POSITIVE_INFINITY, reason: '' }
-  /** The store is closing, so it appends no requests as a leader. Their clients resend them to the next leader. */
+  /**
+   * The store is closing, so it appends no requests as a leader. Their clients resend them to the next leader. Only a store
+   * without members is sealed, and it stays sealed even if it becomes the leader later.
+   */
   isSealed = false
   /** The node is still looking for its peers, so a loader or member that is not connected may well be running. */
   isSearching = false
-  /** Why this replica selects no leader: see `DataSources.bootstrapProblem`. */
+  /** Why this replica selects no leader: see `DataSources.bootstrapProblem`. Always undefined with members. */
   bootstrapProblem: string | undefined
+  /** The previous value of {@link leader}, and why it changed. Undefined until a leader has been lost. */
   #lostLeader: LeaderChange['lost']
-  /** The time of the current event. */
+  /** The monotonic time of the current event, so it never decreases. */
   now = Number.NEGATIVE_INFINITY
   /** Undefined unless this node is the leader. */
   protected abstract readonly leading: LogLeader | undefined
   /** Decides when this node acknowledges the leader's appends. */
   protected readonly replies = new AckScheduler()
   protected readonly receiver = new SnapshotReceiver(this)
+  /** Defined exactly if the store has cache limits. */
   readonly #readKeys: ReadKeys | undefined
   /** The time of the extra tick requested by {@link wakeAfter}. */
   #wakesAt = Number.NEGATIVE_INFINITY
+  /** The reason for the last disk fault. It applies only while `persistence.isWorking` is false. */
   #diskFailure = ''
 
   constructor(options: ReplicaOptions) {
