@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { Log, type LogEntry } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Log, type LogEntry, VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
 
 const at = (sequence: number, loader = 'a') => new Version(1, loader, sequence)
@@ -21,4 +21,21 @@ it.each([
   for (const version of [at(3), at(4)]) log.append(entry(version))
 
   expect(log.skipRepeated(previous, next.map(entry))?.map(({ version }) => version.sequence)).toEqual(missing)
+})
+
+it('a log returns the entries that have replaced truncated ones', () => {
+  const log = new Log()
+  const versions = () => log.after(0, Number.POSITIVE_INFINITY).map(({ version }) => version)
+  for (const version of [at(1), at(2)]) log.append(entry(version))
+  expect(versions()).toEqual([at(1), at(2)])
+
+  log.truncate(1)
+  log.append(entry(at(2, 'b')))
+  expect(versions()).toEqual([at(1), at(2, 'b')])
+})
+
+it("a version vector covers a term's entries up to the last one that it has seen", () => {
+  const vector = VersionVector.of([at(2)])
+
+  expect([at(1), at(2), at(3), at(1, 'b')].map((it) => vector.covers(it))).toEqual([true, true, false, false])
 })

@@ -62,3 +62,13 @@ describe('the sessions of a table', () => {
     expect([sessions.length, sessions[0]?.client]).toEqual([10_000, '1'])
   })
 })
+
+it("a table has seen the other side's writes once a merge has added its vector", () => {
+  const table = Table.detached({ read: () => ({ value: 1, shared: true }) }, undefined)
+  const theirs = new Version(1, 'b', 7)
+  const operation: Operation = { kind: 'merge', writes: [], discarded: [], vector: [theirs], sessions: [] }
+
+  table.apply({ version: new Version(2, 'a', 1), at: 0, client: '', request: 0, floor: 0, operation })
+
+  expect(table.vector.covers(theirs)).toBe(true)
+})

@@ -218,6 +218,43 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(result).toEqual({ ...commit, ...added, ...(marker && { [marker]: 'Room:a' }) })
   })
 
+  it('keeps a commit that its client has given up on the other side', () => {
+    const sentBy = ({ entries, ...rest }: Saved, request: number): Saved => ({
+      ...rest,
+      entries: entries.map((entry) => ({ ...entry, client: 'host', request, floor: request })),
+    })
+
+    const result = mergeSides(sentBy(saved([], [created], 'left'), 1), sentBy(saved([], [{ other: 1 }], 'right'), 2))
+
+    expect(result).toEqual({ ...created, other: 1 })
+  })
+
+  it("keeps a copy of a key that each side has moved out of the other's storage", () => {
+    const shared = { ...created, [keyIn('B')]: 1 }
+    const inA = { ...record('old', [1, 0], 'A'), [keyIn('B')]: undefined }
+    const inB = { ...record('old', [1, 0], 'B'), [keyIn('A')]: undefined }
+
+    expect(merge([shared], [inA], [inB])).toHaveProperty([keyIn(leader === 'left' ? 'A' : 'B')], 1)
+  })
+
+  it("restores a reused actor's keys that the loser has cleaned up before it took an earlier record", () => {
+    const reused = { ...record('next', [1, 1], 'B'), [keyIn('B')]: 2 }
+    const winner = record('changed', [1, 1], 'B')
+
+    expect(merge([reused], [winner], [{ ...record('old', [1, 0]), [keyIn('B')]: undefined }])).toEqual({
+      ...reused,
+      ...winner,
+    })
+  })
+
+  it('tells two reuses of an id apart, and keeps the one whose storage is intact', () => {
+    const first = { ...record('first', [1, 1], 'A'), [keyIn('A')]: 1 }
+    const second = { ...record('second', [1, 1], 'B'), [keyIn('B')]: 2 }
+    const changed = record('changed', [1, 1, SHARED_VERSION], 'A')
+
+    expect(merge([first], [{ ...second, [keyIn('A')]: undefined }], [changed])).toMatchObject(second)
+  })
+
   const connections = (storageId: string, values: Commit): Commit =>
     Object.fromEntries(Object.entries(values).map(([id, value]) => [keyIn(storageId, `c${id}`), value]))
 
@@ -332,4 +369,13 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
 
     expect(result).toEqual({ [RECORD]: [1, leader], [ALARM]: leader })
   })
+})
+
+it('a merge writes a marker no earlier than its record, so that no host drops it', () => {
+  const theirs = saved([], [{ 'actor-merge:B': 'Room:a', [keyIn('B')]: 2, ...record('old', [1, 0], 'A') }], 'right')
+
+  const { state } = runToEnd(mergeSaved(saved([], [{ other: 1 }], 'left'), theirs, 'merge', reader, () => {}))
+
+  const indexOf = (key: string): number => state?.entries.get(key)?.version.sequence as number
+  expect(indexOf('actor-merge:B')).toBeGreaterThanOrEqual(indexOf(RECORD))
 })

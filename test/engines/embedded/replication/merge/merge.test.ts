@@ -170,3 +170,18 @@ describe('the state of a joining node', () => {
     expect(merge.add({ kind: 'merge-part', joinId: 1, index: 1, entries: [], last: undefined })).toBe(false)
   })
 })
+
+it.each(['own', 'their'])('a merge keeps the expiry times of %s value', (side) => {
+  const tableWithValue = (loader: string, key: string): Table => {
+    const table = Table.detached(reader, undefined)
+    const writes = [{ key, bytes: Buffer.from(loader), ttl: 100, stale: 50, expected: undefined }]
+    const operation = { kind: 'write', writes } as const
+    table.apply({ version: new Version(3, loader, 1), at: 1000, client: '', request: 0, floor: 0, operation })
+    return table
+  }
+  const own = tableWithValue('a', side === 'own' ? 'k' : 'other')
+
+  mergeInto(own, tableWithValue('b', 'k'), 4)
+
+  expect(own.read('k')).toMatchObject({ version: { epoch: 4 }, staleAt: 1100, expiresAt: 1150 })
+})

@@ -138,3 +138,17 @@ it('held requests are released in order and once, and count toward the limits on
     }
   }
 })
+
+it.each([3, 20])("a write waits for the snapshot's index %i, not for its own index in an earlier log", (index) => {
+  const reported: string[] = []
+  const requests = new ClientRequests('a', LIMITS, ({ kind }) => reported.push(kind))
+  const outcome = { version, changed: [true], refused: undefined }
+  requests.submit(1, { kind: 'write', writes: [] }, { durability: 'majority' })
+  requests.decided(1, outcome, 10)
+  requests.tableReplaced(new Version(2, 'b', index), () => outcome)
+
+  requests.settle(() => index - 1, version)
+  expect(reported).toEqual([])
+  requests.settle(() => index, version)
+  expect(reported).toEqual(['settled'])
+})

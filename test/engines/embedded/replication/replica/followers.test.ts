@@ -49,3 +49,13 @@ it('a follower is sent a new commit index only if it cannot infer it', () => {
   follower.matched(50, false)
   expect(fill(51)).toMatchObject([{ commitIndex: 51, entries: [] }])
 })
+
+it('what a follower acknowledged without a disk does not count once its disk works again', () => {
+  const follower = new FollowerProgress(1, false)
+  follower.setCounts(false)
+  follower.matched(10, false)
+
+  follower.setCounts(true)
+  follower.matched(4)
+  expect(follower.matchIndex).toBe(4)
+})

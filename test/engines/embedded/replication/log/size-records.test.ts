@@ -1,0 +1,31 @@
+import { expect, it } from 'vitest'
+import { VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { RollCall, sideSize, sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { Version } from '../../../../../src/store/engine/version.ts'
+
+const at = (sequence: number) => new Version(1, 'a', sequence)
+
+it('a leader counts the copies of a request only once it is committed', () => {
+  const rollCall = new RollCall()
+  const followers = new Map([['b', { matchIndex: 5 }]])
+  rollCall.restart(at(5))
+
+  expect(rollCall.count(followers, 4, true)).toBeUndefined()
+  expect(rollCall.count(followers, 5, true)).toEqual({ nodes: 2, stored: at(5) })
+})
+
+it("a side's size is its largest record of a write that the other side lacks", () => {
+  const table = Table.detached({ read: () => ({ value: true, shared: true }) }, undefined)
+  for (const [nodes, stored] of [
+    [5, 1],
+    [3, 3],
+    [2, 5],
+  ] as const) {
+    const operation = sizeRecord({ nodes, stored: at(stored) })
+    table.apply({ version: at(stored + 1), at: 0, client: '', request: 0, floor: 0, operation })
+  }
+  const sizeAgainst = (seen: number) => sideSize((key) => table.read(key)?.origin, VersionVector.of([at(seen)]))?.nodes
+
+  expect([0, 2, 4, 6].map(sizeAgainst)).toEqual([5, 3, 2, undefined])
+})
