@@ -4,7 +4,6 @@ import { seed } from '../../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
 import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkMemberShutdown } from '../simulation/member-shutdown-checker.ts'
-import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -26,12 +25,6 @@ describe('random deploys', () => {
     expect(average('acknowledged')).toBeGreaterThan(80)
     expect(average('leftDuringCopy')).toBeGreaterThan(0.5)
     expect(average('startedBesideBusy')).toBeGreaterThan(0.05)
-  })
-
-  it('lose no write when a closing follower becomes the leader', () => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect(checkDeploys({ seed: 5107, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
   it.each([
@@ -57,27 +50,8 @@ describe('random lifecycles', () => {
     expect(reports.filter(({ lost }) => lost > 0).length).toBeGreaterThan(RUNS / 10)
   })
 
-  it.each([
-    ['the loader steps down and leaves during a merge', 4179],
-    ["the loader's successor starts leaving too", 4657],
-  ])('lose no write silently when %s', (_name, pinned) => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
-  })
-
-  it.each([
-    ['a loader with a bad disk resigns in favor of an unknown node', 1930],
-    ['that happens while the leaving node is paused', 11692],
-  ])('lose no write silently when %s', (_name, pinned) => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect(checkLifecycles({ seed: pinned, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
-  })
-
-  it('lose no write silently when a leaving loader with a bad disk hands over to an unknown node', () => {
-    rejoinOnRepeats()
-    expect(checkLifecycles({ seed: 141060392, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
+  it('lose no write silently when a paused leaving node misses the election of an unknown node', () => {
+    expect(checkLifecycles({ seed: 11692, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 
   it.each([

@@ -2,7 +2,6 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkFailover } from '../simulation/failover-checker.ts'
-import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
@@ -17,15 +16,6 @@ describe('random failovers', () => {
     for (let run = 0; run < RUNS; run++) checked += checkFailover(seed + run)
     // Schedules in which nothing happens would prove nothing.
     expect(checked / RUNS).toBeGreaterThan(100)
-  })
-
-  it.each([
-    ['a node whose merge is queued', 1224970210],
-    ['a majority for a write that the new loader already has', 701055],
-  ])('do not wait for %s', (_what, pinnedSeed) => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect(checkFailover(pinnedSeed)).toBeGreaterThan(100)
   })
 
   it('fail if a new loader does not expect its peers', () => {

@@ -1,21 +1,18 @@
 /**
  * Schedules that run into a limit which the manual states. The checkers make no exception for these limits, so each test
  * expects the checker's error, and then verifies that the schedule shows the limit and not another fault. A change to the
- * protocol's messages changes what a seed does.
+ * protocol's messages changes what a seed does. A test that stops showing its limit should become a `limit-*.scenario`
+ * file, like those in the subfolders.
  *
  * @module-tag long
  */
-import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
-import { Lifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkPauses } from '../simulation/pause-checker.ts'
-import { rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { checkSchedule } from '../simulation/store-checker.ts'
 
 type Action<Kind> = Extract<ReplicaAction, { kind: Kind }>
-
-beforeEach(rejoinOnRepeats)
 
 /** Returns a function that lists a store's actions of one kind. */
 function recordActions() {
@@ -30,25 +27,6 @@ function recordActions() {
       .map(([action]) => action as Action<Kind>)
 }
 
-it('when three sides merge, a write is reported as lost, and the value that it replaced returns', () => {
-  const actions = recordActions()
-
-  expect(() => checkSchedule({ seed: 757823164, voters: false, durable: false })).toThrow(
-    'the resent write of v146 to c returns to n3#6 after it was replaced (merge)',
-  )
-
-  const changes = actions('n3#6', 'change').flatMap(({ change }) => (change.key === 'c' ? [change] : []))
-  const history = changes
-    .slice(-3)
-    .map((it) => [it.cause, it.previous?.value, it.entry?.value, it.entry?.origin.loader])
-  expect(history).toEqual([
-    ['put', 'v146', 'v158', 'n3#6'],
-    ['merge', 'v158', 'v145', 'n1#4'],
-    ['merge', 'v145', 'v146', 'n0#1'],
-  ])
-  expect(actions('n3#6', 'conflict').map(({ conflict }) => conflict.discarded?.value)).toContain('v158')
-})
-
 it("when the loader's disk recovers as a follower rejoins, a rejected write is applied after a later one", () => {
   const actions = recordActions()
 
@@ -62,22 +40,6 @@ it("when the loader's disk recovers as a follower rejoins, a rejected write is a
   // The first write was still pending when the second was sent, and its error means that the outcome is unknown.
   expect(both[1]?.floor).toBeLessThanOrEqual(74)
   expect(actions('n1#6', 'refused').find(({ request }) => request === 74)?.code).toBe('ERR_STORE_DISK')
-})
-
-it('when a rejection for a disk fault does not arrive, the next loader applies the write after a later one', () => {
-  const actions = recordActions()
-
-  expect(() => checkSchedule({ seed: 141120204, voters: false, durable: true, diskFaults: true })).toThrow(
-    "n3'#7 reads 56 from its own key, after 63 was acknowledged",
-  )
-
-  const rejection = expect.objectContaining({ kind: 'refused', request: 56, code: 'ERR_STORE_DISK' })
-  expect(actions('n1#3', 'send')).toContainEqual({ kind: 'send', to: "n3'", message: rejection })
-  expect(actions("n3'#7", 'refused')).not.toContainEqual(rejection)
-  const submits = actions("n3'#7", 'send').filter(
-    ({ message }) => message.kind === 'submit' && message.requests.some(({ request }) => request === 56),
-  )
-  expect(submits.map(({ to }) => to)).toEqual(['n1', 'n0'])
 })
 
 it.each([
@@ -100,33 +62,3 @@ it.each([
   expect(actions('n1#2', 'settled').at(-1)?.outcome.version.epoch).toBe(term)
   expect(actions('n0#1', 'settled').at(-1)?.outcome.version.epoch).toBeLessThan(term)
 })
-
-class InspectedLifecycles extends Lifecycles {
-  /** The error that each node has logged, including those that the checker has since accepted. */
-  readonly logged = vi.spyOn(this.errors, 'set')
-  readonly stalls = vi.spyOn(this.simulation, 'stallDisk')
-
-  get unsavedKeys(): string[] {
-    return [...this.acknowledged].filter((key) => !this.simulation.isOnDisk(key))
-  }
-}
-
-it.each([
-  [141050061, 'n4 leads without the data', 'n2', ['n1', 'n3']],
-  [141070171, 'n6 lacks 71 acknowledged writes', 'n5', ['n4', 'n3']],
-])(
-  'when all nodes leave right after a partition, stalled disks use up the deadline (seed %i)',
-  (seed, error, loader, followers) => {
-    const schedule = new InspectedLifecycles({ seed, durable: true, diskFaults: true })
-
-    expect(() => schedule.run()).toThrow(error)
-
-    // The loader never meets the replacements. It waits for its followers' disks, which leaves them no time to hand over.
-    expect(schedule.stalls.mock.calls.map(([{ name }]) => name)).toEqual(expect.arrayContaining(followers))
-    expect(schedule.logged.mock.calls.slice(-3).map(([{ name }, message]) => [name, message])).toEqual([
-      [loader, expect.stringContaining('has received its writes')],
-      ...followers.map((name) => [name, expect.stringContaining('Give leave() a longer deadline')]),
-    ])
-    expect(schedule.unsavedKeys).toEqual([])
-  },
-)

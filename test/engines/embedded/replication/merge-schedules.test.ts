@@ -1,7 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
-import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { checkQueues } from '../simulation/queue-checker.ts'
 import { checkStorage } from '../simulation/storage-checker.ts'
 
@@ -21,20 +20,6 @@ describe('in random schedules, a merge', () => {
     // Schedules in which nothing happens would prove nothing.
     expect(seen.commits / RUNS).toBeGreaterThan(100)
     expect(Math.min(seen.moved, seen.trashed)).toBeGreaterThan(0)
-  })
-
-  it.each([
-    [38, 'a merge renews a marker that a host is about to delete'],
-    [39, 'the other side rejects a resent commit'],
-    [40, 'a merge brings more keys during a cleanup'],
-    [98, 'the other side deletes an actor that a resent commit has created'],
-    [7_100_164, 'a third side has added a key to a deleted actor'],
-    [7_100_457, "two sides have moved each other's keys"],
-    [20_260_994, "a third side has cleaned up the winner's storage"],
-  ])('keeps storage consistent with seed %i, in which %s', OPTIONS, async (seed) => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
   })
 
   it.each([

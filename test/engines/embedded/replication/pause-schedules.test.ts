@@ -2,7 +2,6 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkPauses, type PauseOptions } from '../simulation/pause-checker.ts'
-import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -30,14 +29,8 @@ describe('random pauses', () => {
     expect(average('rejected')).toBeLessThan(average('acknowledged') / 100)
   })
 
-  it.each<[string, PauseOptions]>([
-    ['a follower freezes just before it acknowledges', { seed: 7000681, durable: false, listsLoaders: true }],
-    ['a follower rejects appends after joining twice', { seed: 1904318261, durable: true }],
-  ])('lose no acknowledged increment when %s', (_name, options) => {
-    disableSizeRecords()
-    expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
-    rejoinOnRepeats()
-    expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
+  it('lose no acknowledged increment when a follower freezes just before it acknowledges', () => {
+    expect(checkPauses({ seed: 7000681, durable: false, listsLoaders: true }).acknowledged).toBeGreaterThan(0)
   })
 
   it.each<[string, Partial<PauseOptions>]>([

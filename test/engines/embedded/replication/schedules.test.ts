@@ -1,7 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
-import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { checkSchedule, ScheduleError, type ScheduleOptions } from '../simulation/store-checker.ts'
 
@@ -49,12 +48,6 @@ describe('random schedules', () => {
   it('recover a disk that is repaired twice during one pause', () => {
     const options = { voters: true, durable: true, diskFaults: true, seed: 141080097 }
     expect(checkSchedule(options).acknowledged).toBeGreaterThan(0)
-  })
-
-  it('keep the later order of two writes that both leaders have applied', () => {
-    disableSizeRecords()
-    rejoinOnRepeats()
-    expect(checkSchedule({ voters: false, durable: true, seed: 2130593468 }).acknowledged).toBeGreaterThan(0)
   })
 
   it('are deterministic', () => {

@@ -23,7 +23,7 @@ export function checkLifecycles(options: DeployOptions): LifecycleReport {
   return { ...schedule.run(), ...schedule.counts }
 }
 
-export class Lifecycles extends Deploys {
+class Lifecycles extends Deploys {
   readonly counts = { leftUnmerged: 0, lost: 0 }
   #round = 0
 

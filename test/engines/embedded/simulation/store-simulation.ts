@@ -2,28 +2,17 @@
 // schedule, and throws if a client sees what a store, a role, a service, a queue or an actor must not do.
 
 import type { Clock, Timer } from '../../../../src/base/clock.ts'
-import type {
-  ReplicaAction,
-  ReplicaMeta,
-  ReplicaOptions,
-  Saved,
-} from '../../../../src/engines/embedded/replication/log/actions.ts'
-import {
-  type Increment,
-  type LogEntry,
-  noTerm,
-  type Operation,
-} from '../../../../src/engines/embedded/replication/log/log.ts'
+import type { ReplicaAction, ReplicaOptions, Saved } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { Snapshot, TableState } from '../../../../src/engines/embedded/replication/log/snapshot.ts'
 import type { OpenOptions } from '../../../../src/engines/embedded/replication/open/open-follower.ts'
 import { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
-import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import { Random } from '../../../support/random.ts'
 import { type LinksHost, SimulatedLinks } from '../../../support/simulated-links.ts'
 import { PatchedTables } from './patched-tables.ts'
+import { SimulatedDisk } from './simulated-disk.ts'
 import {
   type PendingSave,
   SimulatedProcess,
@@ -31,13 +20,6 @@ import {
   type SimulationOptions,
 } from './simulated-process.ts'
 import { SimulatedTime } from './simulated-time.ts'
-
-/** The contents of a node's disk. */
-interface Disk {
-  meta: ReplicaMeta | undefined
-  state: TableState | undefined
-  entries: LogEntry[]
-}
 
 const TICK = 250
 const STALL_MS = 10_000
@@ -56,7 +38,7 @@ export class StoreSimulation {
   readonly #patched = new PatchedTables()
   readonly #observer: SimulationObserver
   readonly #time = new SimulatedTime()
-  readonly #disks = new Map<string, Disk>()
+  readonly #disks = new Map<string, SimulatedDisk>()
   /** Wall-clock time minus monotonic time on a node, in milliseconds. */
   readonly #wallOffsets = new Map<string, number>()
   #lives = 0
@@ -117,15 +99,7 @@ export class StoreSimulation {
     const wallOffset = 1_700_000_000_000 - offset + this.random.below(10_000)
     this.#wallOffsets.set(name, wallOffset)
 
-    const disk = this.#disks.get(name)
-    const found: Saved | undefined =
-      disk?.meta === undefined && disk?.state === undefined && (disk?.entries.length ?? 0) === 0
-        ? undefined
-        : {
-            meta: disk?.meta ?? emptyMeta,
-            state: disk?.state && { ...disk.state, entries: new Map(disk.state.entries) },
-            entries: [...(disk?.entries ?? [])],
-          }
+    const found = this.#disks.get(name)?.load()
     const saved = mutation?.load === undefined ? found : mutation.load(found, name)
     const options: ReplicaOptions = {
       self: name,
@@ -172,7 +146,7 @@ export class StoreSimulation {
 
     this.processes.set(name, process)
     this.#observer.started?.(process)
-    if (!this.#disks.has(name)) this.#disks.set(name, { meta: undefined, state: undefined, entries: [] })
+    if (!this.#disks.has(name)) this.#disks.set(name, new SimulatedDisk())
 
     // As if another process could still write to the files.
     if (saved !== undefined && this.#lives % 3 === 0) this.handle(process, (now) => replica.saveSnapshot(now))
@@ -234,9 +208,7 @@ export class StoreSimulation {
 
   /** Whether any disk has a value for this key. */
   isOnDisk(key: string): boolean {
-    const writes = ({ operation }: LogEntry): boolean =>
-      'writes' in operation && operation.writes.some((it) => it.key === key)
-    return [...this.#disks.values()].some(({ entries, state }) => state?.entries.has(key) || entries.findLast(writes))
+    return [...this.#disks.values()].some((disk) => disk.has(key))
   }
 
   pause(process: SimulatedProcess): void {
@@ -467,29 +439,6 @@ export class StoreSimulation {
 
   #write(name: string, given: PendingSave): void {
     const save = this.options.mutation?.save?.(given) ?? given
-    const disk = this.#disks.get(name)
-    if (disk === undefined) return
-
-    if (save.meta !== undefined) disk.meta = save.meta
-    if (save.state !== undefined) {
-      disk.state = readAll(save.state)
-      disk.entries = []
-    }
-
-    const first = save.entries[0]?.version.sequence
-    if (first === undefined) return
-
-    disk.entries = disk.entries.filter(({ version }) => version.sequence < first)
-    disk.entries.push(...save.entries)
+    this.#disks.get(name)?.write(save)
   }
-}
-
-const emptyMeta: ReplicaMeta = { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: false }
-
-function readAll(snapshot: Snapshot): TableState {
-  const entries = new Map<string, StoredEntry>()
-  while (!snapshot.done) for (const entry of snapshot.next(3, 1000)) entries.set(entry.key, entry)
-  snapshot.close()
-  const { lastIncluded, vector, sessions } = snapshot
-  return { lastIncluded, entries, vector, sessions }
 }

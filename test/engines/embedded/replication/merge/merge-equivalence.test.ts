@@ -9,7 +9,6 @@ import { CREATED, HEAD, statePrefix } from '../../../../../src/store/engine/serv
 import type { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { Random } from '../../../../support/random.ts'
 import { seed } from '../../../../support/seed.ts'
-import { rejoinOnRepeats } from '../../simulation/pinned-seeds.ts'
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
 import { Scene } from '../scene.ts'
 
@@ -171,12 +170,10 @@ it('a merge of the differences has the same values, changes and conflicts as a f
 })
 
 it('both merges see a late write, even if the upload takes less than a turn', () => {
-  rejoinOnRepeats()
   expect(new Partitions(141130206).outcome(true)).toEqual(new Partitions(141130206).outcome(false))
 })
 
 it('falls back to a full merge if two fingerprints share their cells in every sketch', () => {
-  rejoinOnRepeats()
   const colliding = new Partitions(914386578)
   expect(colliding.outcome(true)).toEqual(new Partitions(914386578).outcome(false))
   expect(colliding.fullTransfers).toMatchObject([{ reason: 'different' }])

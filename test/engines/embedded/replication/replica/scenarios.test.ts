@@ -1,0 +1,3 @@
+import { testScenarios } from '../scenario.ts'
+
+testScenarios(import.meta.url)
