@@ -1037,7 +1037,6 @@ create procedure tsunagi_commit_v5(
 declare
   -- Settings end with their transaction, so they are repeated after each commit.
   ignored text := set_config('search_path', p_search_path, true);
-  wait_limit text := current_setting('lock_timeout');
   outcome record;
 begin
   outcome := tsunagi_apply_v5($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11);
@@ -1056,7 +1055,7 @@ begin
 
   -- The read can wait for other commits, so it must not hold back this commit's locks or notifications.
   commit;
-  ignored := set_config('search_path', p_search_path, true) || set_config('lock_timeout', wait_limit, true);
+  ignored := set_config('search_path', p_search_path, true) || set_config('lock_timeout', '5ms', true);
   begin
     -- A restore locks the entries first. Doing the same avoids deadlocks with it.
     lock table tsunagi_entries in access share mode;

@@ -37,7 +37,7 @@ export async function createOwnedDatabase(server: TestServer) {
   const sql = connect(url)
   const schemas = async () =>
     (await sql`select schemaname from pg_tables where tablename = 'tsunagi_entries' order by 1`.values()).flat()
-  return { url, app, appUrl, sql, schemas, [Symbol.asyncDispose]: sql[Symbol.asyncDispose] }
+  return { url, adminUrl, app, appUrl, sql, schemas, [Symbol.asyncDispose]: sql[Symbol.asyncDispose] }
 }
 
 /** Starts a node with a ready store, and collects what it logs. Its lease outlasts any test. */

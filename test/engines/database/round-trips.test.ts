@@ -253,6 +253,32 @@ describeServer(POSTGRES, 'a read-back', (server) => {
     expect(store.peek('k')).toBe('late')
   })
 
+  it("does not hold back this node's other writes while it waits for another node's commit", async () => {
+    await using sql = connect(server().url)
+    const patient = postgres(`${server().url}?lock_timeout=0`)
+    await using nodes = await readyStores([patient, patient], { ...QUIET, keep: 'none' })
+    const [store, other] = nodes.stores
+    await other.put('slow', 0)
+    await using _slow = await other.watch('slow')
+    await Promise.all([store, other].map((it) => it.lock('warm', () => it.get('slow', { consistent: 'strict' }))))
+
+    const { waiting } = await sql.begin(async (transaction) => {
+      // The other node's commit has its version, and stays open until it gets this row.
+      await transaction`select from tsunagi.tsunagi_entries where store = ${store.name} and id = 'slow' for update`
+      const hasWaiters = (count: number) => async () =>
+        (await sql`select from pg_locks where not granted`).length >= count
+      const slow = other.put('slow', 1)
+      await vi.waitUntil(hasWaiters(1), EVENTUALLY)
+      const locked = store.lock('job', () => {})
+      await vi.waitUntil(hasWaiters(2), EVENTUALLY)
+
+      await store.put('unrelated', 1)
+      return { waiting: Promise.all([slow, locked]) }
+    })
+    await waiting
+    expect(await other.get('unrelated')).toBe(1)
+  })
+
   it('does not fail or repeat its commit if it fails', async () => {
     await using db = await createOwnedDatabase(server())
     await using nodes = await readyStores([postgres(db.url)], QUIET)

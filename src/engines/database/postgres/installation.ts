@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
 import { CLEANUP_OBJECTS } from './cleanup.ts'
+import { classifyError } from './failures.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { READ_BACK_OBJECTS } from './read-back.ts'
@@ -108,8 +109,9 @@ export async function openInstallation(
 
     const isComplete = missing.length === 0 && objects.size === Object.keys(OBJECTS).length
     if (!isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
-      await query(setupSql(schema)).catch((error: NodeJS.ErrnoException) => {
-        if (missing.length > 0 || error.code !== INSUFFICIENT_PRIVILEGE) throw error
+      // The node can work without the newer objects, whether a missing privilege or an event trigger forbids them.
+      await query(setupSql(schema)).catch((error: unknown) => {
+        if (missing.length > 0 || classifyError(error, 'other') !== 'refused') throw error
       })
       if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
       objects = objectsIn(await readCatalog(query), schema)

@@ -5,6 +5,9 @@
 import type { ChangePage, Row } from '../driver.ts'
 import { applyFunction, COMMIT_PARAMETERS } from './parallel-commits.ts'
 
+/** How long the read may wait for another node's commit. This node's next commit waits too, even if it needs no read. */
+const READ_TIMEOUT = '5ms'
+
 /** The page's cursor, and whether more rows follow. */
 const PAGE_HEADER_BYTES = 9
 /** A version, two timestamps and an owner, with 0 for none, and the lengths of the key and the value. */
@@ -26,7 +29,6 @@ export const READ_BACK_OBJECTS = {
 declare
   -- Settings end with their transaction, so they are repeated after each commit.
   ignored text := set_config('search_path', p_search_path, true);
-  wait_limit text := current_setting('lock_timeout');
   outcome record;
 begin
   outcome := tsunagi_apply_v5($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11);
@@ -45,7 +47,7 @@ begin
 
   -- The read can wait for other commits, so it must not hold back this commit's locks or notifications.
   commit;
-  ignored := set_config('search_path', p_search_path, true) || set_config('lock_timeout', wait_limit, true);
+  ignored := set_config('search_path', p_search_path, true) || set_config('lock_timeout', '${READ_TIMEOUT}', true);
   begin
     -- A restore locks the entries first. Doing the same avoids deadlocks with it.
     lock table tsunagi_entries in access share mode;

@@ -2,12 +2,13 @@
 import { execFile, execFileSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, it, vi } from 'vitest'
+import { postgres } from '../../../../src/engines/database/postgres/index.ts'
 import { setupSql } from '../../../../src/engines/database/postgres/schema.ts'
 import type { Store } from '../../../../src/store/index.ts'
 import { aborted } from '../../../../src/store/locks/roles.ts'
 import { PostgresServer } from '../../../support/postgres-server.ts'
 import { connect, countStart, createOwnedDatabase, startStore } from '../postgres-admin.ts'
-import { describeServer, holdLock, POSTGRES } from '../servers.ts'
+import { describeServer, holdLock, POSTGRES, QUIET, readyStores } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
 const STRICT = { consistent: 'strict', timeout: 60_000 } as const
@@ -54,6 +55,21 @@ describeServer(POSTGRES, 'a rewind', (server) => {
 
     await restore(db.url, backup, '--clean', '--if-exists', '--single-transaction', '--schema=tsunagi')
     expect(await node.store.get('starts', STRICT)).toBe(1)
+  })
+
+  it('to a dump that lacks the newest functions fails no later write if the schema was dropped', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
+    const backup = dump(db.url)
+    // No heartbeat may notice the restore before the write does.
+    await using nodes = await readyStores([postgres(db.url)], QUIET)
+    const [store] = nodes.stores
+    await store.put('count', 10)
+
+    await db.sql`drop schema tsunagi cascade`
+    await restore(db.url, backup, '--single-transaction')
+    expect(await store.increment('count')).toBe(1)
   })
 
   it('is not disturbed by running nodes while the restore is incomplete', async () => {

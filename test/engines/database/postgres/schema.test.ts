@@ -2,7 +2,7 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { runCommand } from '../../../cli/support.ts'
-import { countStart, createOwnedDatabase, startStore } from '../postgres-admin.ts'
+import { connect, countStart, createOwnedDatabase, startStore } from '../postgres-admin.ts'
 import { describeServer, POSTGRES } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
@@ -66,6 +66,17 @@ describeServer(POSTGRES, 'an installation', (server) => {
 
     await countStart(db.url)
     expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.7.0') })
+  })
+
+  it('works without the newest functions if an event trigger forbids adding them', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await using admin = connect(db.adminUrl)
+    await admin.unsafe(`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5;
+      create function forbid() returns event_trigger language plpgsql as $$ begin raise 'use a migration'; end $$;
+      create event trigger guard on ddl_command_start execute function forbid()`)
+
+    expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
   })
 
   it('goes into the current schema, with a warning, if the role cannot create another', async () => {
