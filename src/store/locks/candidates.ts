@@ -1,9 +1,11 @@
 import { createHash } from 'node:crypto'
+import { getOrAdd } from '../../base/maps.ts'
 import { PauseDetector } from '../../base/pause-detector.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
 import { RoleCensus } from './role-census.ts'
+import { type QueuedCandidate, RoleQueue } from './role-queue.ts'
 
 /** The kinds of role. A role has one holder at a time, except for a lock with a `concurrency`. */
 export type RoleKind = 'lock' | 'leader' | 'singleton'
@@ -54,13 +56,6 @@ export interface Role extends Holder {
   readonly concurrency?: number
 }
 
-interface QueuedCandidate {
-  readonly key: string
-  readonly version: Version
-  /** The most holders that this candidate accepts, including itself. */
-  readonly concurrency: number
-}
-
 /** A candidate on this node. */
 interface LocalCandidate {
   readonly queue: string
@@ -97,7 +92,7 @@ export interface CandidateOptions {
  * Tracks the candidate queues for locks, leaders and singletons. Each candidate is an ephemeral key in the store, and
  * candidates are queued in log order. The head of the queue holds the role. Every node derives the queue from its local
  * table, so only the next candidate reacts when a key is deleted. Candidates with a `concurrency` can hold a lock
- * together: see {@link countAdmitted}.
+ * together: see {@link RoleQueue}.
  *
  * With `members`, a role is a lease that the holder renews with one write per heartbeat. If no renewal commits, the
  * holder steps down before any leader is allowed to revoke the role (see `role-rules.ts`). Receiving heartbeats is not
@@ -110,13 +105,12 @@ export class Candidates {
   actions: CandidateAction[] = []
   readonly census = new RoleCensus()
   readonly #options: CandidateOptions
-  /** Each role's candidates, in queue order. */
-  readonly #queues = new Map<string, QueuedCandidate[]>()
+  readonly #queues = new Map<string, RoleQueue>()
   readonly #localCandidates = new Map<string, LocalCandidate>()
   /** The keys of this node's candidates that hold their roles. */
   readonly #held = new Set<string>()
-  /** All keys in the queues. */
-  readonly #keys = new Set<string>()
+  /** The candidates in all queues, by key. */
+  readonly #queued = new Map<string, QueuedCandidate>()
   #lastId = 0
   /** A grant was postponed, because changes were still undelivered or the lease had to be renewed first. */
   #isGrantDue = false
@@ -134,7 +128,7 @@ export class Candidates {
 
   /** The number of candidate keys in the table. */
   get size(): number {
-    return this.#keys.size
+    return this.#queued.size
   }
 
   /** Whether this process has recently been frozen for long enough to lose its roles. */
@@ -177,7 +171,7 @@ export class Candidates {
     if (own?.state !== 'joining') return
     own.state = 'waiting'
     if (this.#options.read(key) === undefined) return this.#rejoin(key, own)
-    this.#grant(own.queue)
+    this.#grant(own.queue, this.isAdmitted(key) ? [this.#queued.get(key) as QueuedCandidate] : [])
   }
 
   /**
@@ -190,31 +184,23 @@ export class Candidates {
     const queue = parseQueueId(key)
     if (queue === undefined) return false
 
-    const queued = this.#queues.get(queue) ?? []
-    const first = queued[0]
-    if (this.#keys.delete(key)) {
-      this.census.removed(candidateNode(key))
-      queued.splice(
-        queued.findIndex((other) => other.key === key),
-        1,
-      )
-    }
-
-    if (version !== undefined) {
-      this.#keys.add(key)
+    const removed = this.#queued.get(key)
+    if (this.#queued.delete(key)) this.census.removed(candidateNode(key))
+    const added = version && { key, version, concurrency: parseConcurrency(key, queue) }
+    if (added !== undefined) {
+      this.#queued.set(key, added)
       this.census.added(candidateNode(key))
-      let index = queued.length
-      while (index > 0 && (queued[index - 1] as QueuedCandidate).version.compare(version) > 0) index--
-      queued.splice(index, 0, { key, version, concurrency: parseConcurrency(key, queue) })
     }
 
-    if (queued.length === 0) this.#queues.delete(queue)
-    else this.#queues.set(queue, queued)
+    const roleQueue = getOrAdd(this.#queues, queue, () => new RoleQueue())
+    const first = roleQueue.candidates[0]
+    const admitted = roleQueue.replace(removed, added)
+    if (roleQueue.candidates.length === 0) this.#queues.delete(queue)
 
     this.#localCandidateChanged(key, version)
-    const hasNewHead = queued[0] !== first
+    const hasNewHead = roleQueue.candidates[0] !== first
     // Behind a head that shares the role, any change can admit another candidate.
-    const isGranted = (hasNewHead || first?.concurrency !== 1) && this.#grant(queue)
+    const isGranted = (hasNewHead || first?.concurrency !== 1) && this.#grant(queue, admitted)
     if (hasNewHead && !isGranted) this.#emit({ kind: 'changed', queue })
     return true
   }
@@ -276,40 +262,38 @@ export class Candidates {
 
   /** Returns a role's oldest holder, or undefined if there is none or this node has lost the role but is still queued. */
   holder(kind: RoleKind, name: string): Holder | undefined {
-    const first = this.#queues.get(queueId(kind, name))?.[0]
+    const first = this.#queues.get(queueId(kind, name))?.candidates[0]
     return first && this.#asHolder(first)
   }
 
   /** The number of candidates that a role's queue admits. */
   admittedCount(kind: RoleKind, name: string): number {
-    return countAdmitted(this.#queues.get(queueId(kind, name)) ?? [])
+    return this.#queues.get(queueId(kind, name))?.admittedCount ?? 0
   }
 
   /** Whether a role's holder has this node's name, but belongs to another process or an earlier store. */
   isHeldByNamesake(kind: RoleKind, name: string): boolean {
-    const key = this.#queues.get(queueId(kind, name))?.[0]?.key
+    const key = this.#queues.get(queueId(kind, name))?.candidates[0]?.key
     return key !== undefined && !this.#isOwn(key) && candidateNode(key) === candidateNode(this.#options.client)
   }
 
   /** Whether a local candidate's queue admits it. Its grant may still be postponed. */
   isAdmitted(key: string): boolean {
-    const own = this.#localCandidates.get(key)
-    const queued = (own && this.#queues.get(own.queue)) ?? []
-    return queued.slice(0, countAdmitted(queued)).some((candidate) => candidate.key === key)
+    const [own, candidate] = [this.#localCandidates.get(key), this.#queued.get(key)]
+    return own !== undefined && candidate !== undefined && this.#queues.get(own.queue)?.admits(candidate) === true
   }
 
   /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
-    const [, ...waiting] = this.#queues.get(queueId(kind, name)) ?? []
+    const [, ...waiting] = this.#queues.get(queueId(kind, name))?.candidates ?? []
     return waiting.some(({ key }) => candidateNode(key) === node)
   }
 
   /** Yields every role that currently has a holder, once for each holder and oldest first. */
   *roles(): Generator<Role, void, undefined> {
-    for (const [queue, queued] of this.#queues) {
+    for (const [queue, { admitted, candidates }] of this.#queues) {
       const [kind, name] = queue.split('\0') as [RoleKind, string]
-      const admitted = queued.slice(0, countAdmitted(queued))
-      const waiting = queued.length - admitted.length
+      const waiting = candidates.length - admitted.length
       for (const candidate of admitted) {
         const { concurrency } = candidate
         const holder = this.#asHolder(candidate)
@@ -353,16 +337,17 @@ export class Candidates {
   #grantAll(): void {
     this.#isGrantDue = false
     const queues = new Set(Array.from(this.#localCandidates.values(), ({ queue }) => queue))
-    for (const queue of queues) this.#grant(queue)
+    for (const queue of queues) this.#grant(queue, this.#queues.get(queue)?.admitted ?? [])
   }
 
-  /** Grants a role to the local candidates that its queue admits. Returns whether it was granted to any. */
-  #grant(queue: string): boolean {
-    const queued = this.#queues.get(queue) ?? []
+  /**
+   * Grants a role to the local ones among some admitted candidates, and retries the queue's postponed grants. Returns
+   * whether it was granted to any.
+   */
+  #grant(queue: string, admitted: readonly QueuedCandidate[]): boolean {
+    const due = this.#isGrantDue ? (this.#queues.get(queue)?.admitted ?? []) : admitted
     let isGranted = false
-    for (let i = 0, count = countAdmitted(queued); i < count; i++) {
-      if (this.#grantTo(queued[i] as QueuedCandidate)) isGranted = true
-    }
+    for (const candidate of due) if (this.#grantTo(candidate)) isGranted = true
     return isGranted
   }
 
@@ -416,23 +401,6 @@ export class Candidates {
 /** Returns the ID of a role's queue. */
 export function queueId(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > MAX_NAME_LENGTH ? createHash('sha256').update(name).digest('hex') : name}`
-}
-
-/**
- * Counts the candidates that may hold a role together: the longest prefix of the queue whose length every candidate in
- * it accepts. So nobody overtakes, and a candidate with a concurrency of 1 holds the role alone. Candidates join at the
- * back, and a departure only shortens a prefix and raises its minimum, so an admitted candidate stays admitted. That is
- * why nodes that have applied different amounts of the log never admit too many between them.
- */
-function countAdmitted(queued: readonly QueuedCandidate[]): number {
-  let count = 0
-  let accepted = Number.POSITIVE_INFINITY
-  for (const { concurrency } of queued) {
-    accepted = Math.min(accepted, concurrency)
-    if (count >= accepted) break
-    count++
-  }
-  return count
 }
 
 /**

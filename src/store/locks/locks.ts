@@ -6,7 +6,7 @@ import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 
 const LOCK_TIMEOUTS = 'lock-timeouts'
 const DEFAULT_TIMEOUT_MS = 60_000
-/** Every change to a lock's queue takes time in proportion to its holders, on every node. */
+/** Every node keeps all of a lock's holders, and lists each of them in its reports. */
 const MAX_CONCURRENCY = 1000
 const checkConcurrency = integer(1, MAX_CONCURRENCY)
 
