@@ -1,9 +1,11 @@
 // Private PostgreSQL and Redis servers on loopback, which sync every commit to disk.
-import { execFileSync, spawn } from 'node:child_process'
+import { execFile, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { promisify } from 'node:util'
 import { freePort } from './stage.mjs'
 
 /** @typedef {{ url: string, pid: number, restart(): Promise<void>, stop(): Promise<void> }} Server */
@@ -43,6 +45,7 @@ export async function startPgBouncer(database) {
     'unix_socket_dir =',
     'auth_type = any',
     'pool_mode = transaction',
+    'max_client_conn = 500',
   ]
   chmodSync(directory, 0o755)
   writeFileSync(join(directory, 'pgbouncer.ini'), settings.join('\n'))
@@ -65,6 +68,29 @@ export async function startRedis(more = []) {
     'always',
   ]
   return start(['redis-server', ...settings, ...more], directory, `redis://127.0.0.1:${port}`)
+}
+
+/** Starts a Redis Cluster of three primaries without replicas. @returns {Promise<Server[]>} */
+export async function startRedisCluster() {
+  const shards = []
+  for (let i = 0; i < 3; i++) {
+    shards.push(await startRedis(['--cluster-enabled', 'yes', '--cluster-port', `${await freePort()}`]))
+  }
+  await redisCli('--cluster', 'create', ...shards.map(({ url }) => new URL(url).host), '--cluster-yes')
+  for (const shard of shards) while (!(await askRedis(shard, 'cluster', 'info')).includes('state:ok')) await sleep(100)
+  return shards
+}
+
+/** @param {Server} server @param {string[]} words */
+export function askRedis({ url }, ...words) {
+  return redisCli('-u', url, ...words)
+}
+
+/** @param {string[]} args */
+async function redisCli(...args) {
+  const reply = (await promisify(execFile)('redis-cli', args)).stdout.trim()
+  if (/^(ERR|IOERR)/.test(reply)) throw new Error(`redis-cli ${args.join(' ')}: ${reply}`)
+  return reply
 }
 
 /** @param {number} pid @returns {number} */

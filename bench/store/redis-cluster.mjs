@@ -5,12 +5,9 @@
  * The cluster has three primaries. Neither side has replicas, which would cost both the same. Each side has two nodes in
  * this process. The sides take turns in going first, and each figure is the median of the rounds' ratios.
  */
-import { execFile } from 'node:child_process'
-import { setTimeout as sleep } from 'node:timers/promises'
-import { parseArgs, promisify } from 'node:util'
+import { parseArgs } from 'node:util'
 import { startCluster } from '../../dist/testing/index.js'
-import { processTreeCpuUs, startRedis } from '../harness/servers.mjs'
-import { freePort } from '../harness/stage.mjs'
+import { askRedis, processTreeCpuUs, startRedis, startRedisCluster } from '../harness/servers.mjs'
 import { median } from '../harness/statistics.mjs'
 
 /** @typedef {import('../harness/servers.mjs').Server} Server */
@@ -26,14 +23,8 @@ const { values } = parseArgs({
 })
 
 const single = await startRedis()
-const shards = /** @type {Server[]} */ ([])
+const shards = await startRedisCluster()
 try {
-  for (let i = 0; i < 3; i++) {
-    shards.push(await startRedis(['--cluster-enabled', 'yes', '--cluster-port', `${await freePort()}`]))
-  }
-  await cli('--cluster', 'create', ...shards.map(({ url }) => new URL(url).host), '--cluster-yes')
-  for (const shard of shards) while (!(await send(shard, 'cluster', 'info')).includes('state:ok')) await sleep(100)
-
   for (const keep of /** @type {const} */ (['all', 'none'])) for (const writers of [1, 20]) await compare(keep, writers)
   for (const size of [1000, 100_000]) await measureMove(size)
 } finally {
@@ -95,11 +86,11 @@ async function measureMove(size) {
     const page = Array.from({ length: KEYS }, (_, i) => /** @type {const} */ ([`key:${start + i}`, VALUE]))
     await stores[0].putMany(page, WAIT)
   }
-  const slot = await send(/** @type {Server} */ (shards[0]), 'cluster', 'keyslot', `{${name}}`)
-  const keys = await Promise.all(shards.map((shard) => send(shard, 'cluster', 'getkeysinslot', slot, '100')))
+  const slot = await askRedis(/** @type {Server} */ (shards[0]), 'cluster', 'keyslot', `{${name}}`)
+  const keys = await Promise.all(shards.map((shard) => askRedis(shard, 'cluster', 'getkeysinslot', slot, '100')))
   const index = keys.findIndex((list) => list !== '')
   const [source, target] = /** @type {[Server, Server]} */ ([shards[index], shards[(index + 1) % shards.length]])
-  const [sourceId, targetId] = [await send(source, 'cluster', 'myid'), await send(target, 'cluster', 'myid')]
+  const [sourceId, targetId] = [await askRedis(source, 'cluster', 'myid'), await askRedis(target, 'cluster', 'myid')]
 
   let [slowestMs, isMoving] = [0, true]
   const write = async () => {
@@ -110,27 +101,15 @@ async function measureMove(size) {
     }
   }
   const writing = write()
-  await send(target, 'cluster', 'setslot', slot, 'importing', sourceId)
-  await send(source, 'cluster', 'setslot', slot, 'migrating', targetId)
-  const moved = (await send(source, 'cluster', 'getkeysinslot', slot, '100')).split('\n')
-  await send(source, 'migrate', '127.0.0.1', new URL(target.url).port, '', '0', '60000', 'keys', ...moved)
+  await askRedis(target, 'cluster', 'setslot', slot, 'importing', sourceId)
+  await askRedis(source, 'cluster', 'setslot', slot, 'migrating', targetId)
+  const moved = (await askRedis(source, 'cluster', 'getkeysinslot', slot, '100')).split('\n')
+  await askRedis(source, 'migrate', '127.0.0.1', new URL(target.url).port, '', '0', '60000', 'keys', ...moved)
   for (const shard of new Set([target, source, ...shards]))
-    await send(shard, 'cluster', 'setslot', slot, 'node', targetId)
+    await askRedis(shard, 'cluster', 'setslot', slot, 'node', targetId)
   isMoving = false
   await writing
 
   console.log(`moving a store of ${size} values: the slowest put took ${Math.round(slowestMs)} ms`)
   await cluster.close()
-}
-
-/** @param {Server} server @param {string[]} words */
-function send({ url }, ...words) {
-  return cli('-u', url, ...words)
-}
-
-/** @param {string[]} args */
-async function cli(...args) {
-  const reply = (await promisify(execFile)('redis-cli', args)).stdout.trim()
-  if (/^(ERR|IOERR)/.test(reply)) throw new Error(`redis-cli ${args.join(' ')}: ${reply}`)
-  return reply
 }
