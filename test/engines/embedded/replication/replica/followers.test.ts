@@ -3,6 +3,7 @@ import { Log } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
 import { type AppendHead, FollowerProgress } from '../../../../../src/engines/embedded/replication/replica/followers.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
+import { put } from '../peer-messages.ts'
 
 const at = (sequence: number): Version => new Version(1, 'a', sequence)
 
@@ -58,4 +59,46 @@ it('what a follower acknowledged without a disk does not count once its disk wor
   follower.setCounts(true)
   follower.matched(4)
   expect(follower.matchIndex).toBe(4)
+})
+
+const HEAD: AppendHead = {
+  ...{ term: at(0), commitIndex: 0, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt: 1 },
+}
+
+it('a silent follower is sent a bounded window, which its acknowledgments and a rejection open again', () => {
+  const log = new Log()
+  const operation = put('x', { bytes: new Uint8Array(1 << 20) })
+  for (let index = 1; index <= 30; index++)
+    log.append({ version: at(index), at: 0, client: '', request: 0, floor: 0, operation })
+  const follower = new FollowerProgress(1, false)
+  const sendEntries = () =>
+    [...follower.nextMessages(log, HEAD, false, () => expect.unreachable())].flatMap(({ entries }) =>
+      entries.map(({ version }) => version.sequence),
+    )
+
+  expect(sendEntries()).toEqual([1, 2, 3, 4, 5, 6, 7, 8])
+  follower.matched(2)
+  expect(sendEntries()).toEqual([9, 10])
+  follower.matched(3)
+  expect(sendEntries()).toEqual([11])
+
+  follower.mismatched(5, 1)
+  expect(sendEntries()).toEqual([])
+  follower.matched(5)
+  expect(sendEntries()).toEqual([6, 7, 8, 9, 10, 11, 12, 13])
+})
+
+it('a follower that reports conflicting entries gets one snapshot, and no reply counts until that is complete', () => {
+  const log = new Log()
+  log.reset(at(50))
+  const follower = new FollowerProgress(51, true)
+  const copy = () => ({ snapshot: new Snapshot(1, new Map(), at(50), [], [], () => {}) })
+  const send = () => [...follower.nextMessages(log, HEAD, true, copy)].map(({ kind }) => kind)
+
+  follower.mismatched(51, 1)
+  expect([send(), send()]).toEqual([['snapshot', 'append'], ['append']])
+
+  follower.sendSnapshot(copy())
+  follower.matched(50)
+  expect(follower.matchIndex).toBe(0)
 })

@@ -1,0 +1,182 @@
+import { describe, expect, it } from 'vitest'
+import { decodeHello } from '../../../../../src/engines/embedded/replication/log/rank.ts'
+import { only } from '../driver.ts'
+import { append, at, entries, put, snapshot, term } from '../peer-messages.ts'
+import { type DrivenNode, greet, startFollower, startJoining, startNode } from './driven-node.ts'
+
+const rankOf = (a: DrivenNode) => decodeHello(a.replica.hello(false)).rank.kind
+
+/** Sources for which a peer is always about to respond. */
+const PATIENT = { sources: { awaitsPeers: () => true, awaitsDirectories: () => false } }
+
+describe('a restarted node', () => {
+  it('leads in a term above the one that it has saved', () => {
+    const a = startNode({}, '7a')
+    a.tick(0)
+    expect(a.replica.log.last.epoch).toBe(8)
+  })
+
+  it('that adopts a newer directory saves that state, and continues its log in a later term', () => {
+    const a = startNode()
+    const meta = { currentTerm: term('7c'), incarnation: 0, incarnations: [], recovered: true }
+    const log = entries('5c:1', '5c:2', '5c:3', '5c:4').map((entry) => ({ ...entry, operation: put('x') }))
+    a.replica.adopt({ meta, state: undefined, entries: log }, 0)
+    a.tick(0)
+
+    expect(a.replica.read('x')?.version).toEqual(at('5c:4'))
+    expect(a.actions.find(({ kind }) => kind === 'save')).toMatchObject({ state: { lastIncluded: at('5c:4') } })
+    expect(a.replica.log.last).toEqual(at('8a#1:5'))
+  })
+
+  it('does not lead while a peer may be about to respond, unless a node with data has responded', () => {
+    const a = startNode(PATIENT)
+    a.wait(500)
+    greet(a, 'b', { hasData: false })
+    expect(a.replica.role).toBe('alone')
+    greet(a, 'c')
+    expect(a.replica.role).toBe('loader')
+  })
+
+  it('does not lead while the directory of another process may have newer data', () => {
+    let isLocked = true
+    const a = startNode({ sources: { awaitsPeers: () => false, awaitsDirectories: () => isLocked } })
+    a.wait(500)
+    expect(a.replica.role).toBe('alone')
+    isLocked = false
+    a.wait(250)
+    expect(a.replica.role).toBe('loader')
+  })
+
+  it('does not outrank a stale peer that has a later log', () => {
+    const a = startNode()
+    greet(a, 'b', { rank: { kind: 'stale', position: 2 ** 50 } })
+    expect(only('join', a.tick(0))).toMatchObject([{ to: 'b' }])
+  })
+})
+
+describe('a joining node', () => {
+  it('is ready only once it has what the leader had committed', () => {
+    const a = startJoining()
+    a.receive('b', append('1b', '1b:3', { commitIndex: 5, entries: entries('1b:4') }))
+    expect(a.replica.ready).toBe(false)
+    a.receive('b', append('1b', '1b:4', { commitIndex: 6, entries: entries('1b:5') }))
+    expect(a.replica.ready).toBe(true)
+  })
+
+  it('follows and acknowledges as soon as it has installed a snapshot', () => {
+    const a = startJoining()
+    const sent = a.receive('b', snapshot('4b', '4b:9', { joinId: 1 }))
+    expect(only('appended', sent)).toMatchObject([{ term: { epoch: 4 }, hint: 9 }])
+    expect([a.replica.ready, a.replica.hello(false).highestTerm]).toEqual([true, 4])
+  })
+
+  it('does not restart a slow snapshot, as long as a part arrives in every lease', () => {
+    const a = startJoining()
+    for (const index of [0, 1, 2]) {
+      a.receive('b', snapshot('1b', '1b:9', { joinId: 1, index, last: undefined }))
+      expect(only('join', a.wait(4000))).toEqual([])
+    }
+  })
+
+  it('does not restart a slow upload, as long as the leader responds in every lease', () => {
+    const a = startJoining()
+    a.wait(750)
+    a.receive('b', { kind: 'merge-request', joinId: 1, vector: [] })
+    expect(only('join', a.wait(4750))).toEqual([])
+  })
+})
+
+describe('a follower', () => {
+  it('does not commit on the strength of a copy that its failed disk may have lost', () => {
+    const a = startFollower()
+    a.receive('b', append('1b', '1b:3', { commitIndex: 3, entries: entries('1b:4') }))
+    expect(only('appended', a.failDisk())).toMatchObject([{ recovered: false }])
+    a.receive('b', append('1b', '1b:4', { commitIndex: 3, commitIfStored: 4 }))
+    expect(a.replica.commitIndex).toBe(3)
+
+    const sent = a.repairDisk()
+    expect(only('appended', sent).at(-1)).toMatchObject({ recovered: true, matchIndex: 4 })
+  })
+
+  it('joins again when its leader drops it, and ranks as stale if that leader then dies', () => {
+    const a = startFollower(PATIENT)
+    expect(only('join', a.receive('b', { kind: 'leave' }))).toMatchObject([{ to: 'b' }])
+    expect(only('join', a.disconnect('b'))).toMatchObject([{ to: 'c' }])
+    expect(rankOf(a)).toBe('stale')
+  })
+
+  it('stays stale until it has caught up with the commit index', () => {
+    const a = startFollower()
+    a.receive('b', { kind: 'leave' })
+    a.receive('b', append('1b', '1b:3', { commitIndex: 5, entries: entries('1b:4') }))
+    a.disconnect('b')
+    expect([rankOf(a), a.replica.role]).toEqual(['stale', 'joining'])
+  })
+
+  it.each([
+    [[0], 'joining'],
+    [[0, 0], 'joining'],
+    [[0, 1], 'loader'],
+  ])('trusts a leader that may be deposed only in its second turn (sent at %j, then %s)', (sendTimes, role) => {
+    const a = startFollower()
+    greet(a, 'c', { highestTerm: 2 })
+    a.receive('b', { kind: 'leave' })
+    for (const sentAt of sendTimes) a.receive('b', append('1b', '1b:3', { commitIndex: 3, sentAt }))
+    a.disconnect('b')
+    expect(a.replica.role).toBe(role)
+  })
+
+  it('that is stale does not lead while a peer may be about to respond, even if another stale peer has', () => {
+    const a = startFollower(PATIENT)
+    a.receive('b', { kind: 'leave' })
+    a.wait(250)
+    greet(a, 'c', { rank: { kind: 'stale', position: 1 } })
+    a.disconnect('b')
+    expect(a.replica.role).toBe('alone')
+  })
+
+  it('does not blame its leader for its own pause', () => {
+    const a = startFollower()
+    a.tick(6000)
+    a.wait(1000)
+    expect(a.replica.leader).toBe('b')
+  })
+
+  it('takes over only when its own leader hands over, and only with a working disk', () => {
+    const a = startFollower()
+    const handOver = (peer: string) => {
+      for (let step = 0; step < 2; step++) a.receive(peer, { kind: 'timeout-now', term: term('1b') })
+      return a.replica.role
+    }
+    expect(handOver('c')).toBe('follower')
+    a.failDisk()
+    expect(handOver('b')).toBe('follower')
+    a.repairDisk()
+    expect(handOver('b')).toBe('loader')
+
+    // The predecessor may still have writes that its successor lacks.
+    a.submit(put('x'), { durability: 'local' })
+    expect(a.replica.read('x')).toBeUndefined()
+    a.disconnect('b')
+    expect(a.replica.read('x')).toBeDefined()
+  })
+
+  it('that the `loader` option prefers waits for the current leader to step down', () => {
+    const a = startFollower({ loader: ['a', 'b'] })
+    a.wait(500)
+    expect(a.replica.role).toBe('follower')
+    greet(a, 'b')
+    expect(a.replica.role).toBe('loader')
+  })
+
+  it.each([
+    ['normal', 1],
+    ['leaving-leader', 0],
+  ] as const)('assumes that it has missed deletions unless its leader handed over (%s)', (kind, gaps) => {
+    const a = startFollower()
+    greet(a, 'b', { isLeader: true, rank: { kind, openedAt: 2000, hasSuccessor: true } })
+    const before = a.replica.logGaps
+    a.disconnect('b')
+    expect(a.replica.logGaps - before).toBe(gaps)
+  })
+})

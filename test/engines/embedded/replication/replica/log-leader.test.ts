@@ -1,0 +1,159 @@
+import { describe, expect, it } from 'vitest'
+import type { Increment } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { LeaseRequest, Request, Submit } from '../../../../../src/engines/embedded/replication/log/messages.ts'
+import { keepExpiryMarkers } from '../../../../../src/engines/embedded/replication/replica/relative-writes.ts'
+import { decode, encode } from '../../../../../src/erlang/term/index.ts'
+import type { Put } from '../../../../../src/store/engine/engine.ts'
+import { only } from '../driver.ts'
+import { append, appended, at, entries, put } from '../peer-messages.ts'
+import { type DrivenVoter, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
+
+const INCREMENT: Increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 }
+const LEASE: LeaseRequest = {
+  kind: 'lease-request',
+  request: 1,
+  key: 'k',
+  hold: 1000,
+  newerThan: undefined,
+  wait: true,
+}
+
+function submit(more: Partial<Request> = {}): Submit {
+  return {
+    kind: 'submit',
+    requests: [{ client: 'b#1', request: 1, floor: 1, operation: put('k'), all: false, ...more }],
+  }
+}
+
+function commit(a: DrivenVoter) {
+  return a.receive('b', appended(a.replica.log.last.sequence, a.now))
+}
+
+describe('a leader', () => {
+  it('appends a request once, even if it is resent before it is committed', () => {
+    const a = startLeader()
+    for (let copy = 0; copy < 2; copy++) a.receive('b', submit())
+    expect(a.replica.log.last.sequence).toBe(5)
+  })
+
+  it("ignores a request that names another node's client", () => {
+    const a = startLeader()
+    a.receive('c', submit())
+    expect(a.replica.log.last.sequence).toBe(4)
+  })
+
+  it('that may not accept writes appends none, and confirms no read', () => {
+    const a = startLeader({ loader: ['c'] })
+    a.receive('b', submit())
+    expect(a.replica.log.last.sequence).toBe(4)
+    expect(a.replica.readIndexFor('b', { term: a.replica.leaderTerm })).toBeUndefined()
+  })
+
+  it("builds on its predecessor's uncommitted writes, and does not append them again when they are resent", () => {
+    const a = startVoter()
+    const origin = {
+      client: 'b#1',
+      request: 1,
+      floor: 1,
+      operation: put('n', { bytes: encode(1), expected: 'absent' }),
+    }
+    a.receive('b', append('1b', '1b:3', { entries: entries('1b:4').map((entry) => ({ ...entry, ...origin })) }))
+    a.tick(6000)
+    for (const preVote of [true, false]) a.receive('b', vote('2a', { preVote }))
+    a.receive('b', appended(4, a.now))
+
+    a.receive('b', submit({ operation: INCREMENT }))
+    a.submit(INCREMENT)
+    expect(a.replica.log.last.sequence).toBe(6)
+    commit(a)
+    expect(decode(a.replica.read('n')?.bytes as Uint8Array)).toBe(2)
+  })
+
+  it('does not build on a resent write that was already applied', () => {
+    const a = startLeader()
+    a.receive('b', submit({ operation: put('n', { bytes: encode(10) }) }))
+    a.submit(INCREMENT)
+    commit(a)
+    a.receive('b', submit({ operation: put('n', { bytes: encode(10) }) }))
+    a.submit(INCREMENT)
+    commit(a)
+    expect(decode(a.replica.read('n')?.bytes as Uint8Array)).toBe(12)
+  })
+
+  it.each([
+    ['memory', { full: 'no memory' }],
+    ['disk space', { quota: { bytes: 0, reason: 'no space' } }],
+  ])('that is short of %s refuses new data, but not a resent write that it has applied', (_name, shortage) => {
+    const a = startLeader()
+    a.receive('b', submit())
+    a.submit(put('k', { bytes: undefined }))
+    commit(a)
+    Object.assign(a.replica, shortage)
+    expect(only('refused', a.receive('b', submit()))).toEqual([])
+    expect(only('refused', a.receive('b', submit({ request: 2 })))).toMatchObject([{ request: 2 }])
+  })
+
+  it('refuses a write under a fence that is not held, unless it has applied that write before', () => {
+    const a = startLeader()
+    a.receive('b', submit())
+    commit(a)
+    expect(only('refused', a.receive('b', submit({ fence: 7 })))).toEqual([])
+    expect(only('refused', a.receive('b', submit({ fence: 7, request: 2 })))).toMatchObject([{ code: 'ERR_LOCK_LOST' }])
+  })
+
+  it('keeps the expiry of a key for a write that asks for that, however late the write arrives', () => {
+    const a = startLeader()
+    for (const key of ['kept', 'renewed']) a.submit(put(key, { ttl: 10_000 }))
+    const expiresAt = a.now + 10_000
+    a.tick(500)
+
+    const writes = ['kept', 'renewed'].map((key) => ({
+      key,
+      bytes: encode(2),
+      ttl: 10_000,
+      stale: 0,
+      expected: undefined,
+    }))
+    const markers = keepExpiryMarkers([{ kind: 'put', keep: 'expiry' }, { kind: 'put' }] as Put[])
+    a.submit({ kind: 'write', writes: [...writes, ...markers] })
+    commit(a)
+    expect(writes.map(({ key }) => a.replica.read(key)?.expiresAt)).toEqual([expiresAt, expiresAt + 500])
+  })
+})
+
+describe('a compute lease', () => {
+  function startWithWaiter(): DrivenVoter {
+    const a = startLeader()
+    for (const peer of ['c', 'b']) a.receive(peer, LEASE)
+    return a
+  }
+  const granted = [{ to: 'b', answer: { kind: 'granted' } }]
+
+  it('passes to the next waiter when its holder disconnects', () => {
+    expect(only('lease-answer', startWithWaiter().disconnect('c'))).toMatchObject(granted)
+  })
+
+  it('passes on when it expires, and the late value is refused', () => {
+    const a = startWithWaiter()
+    expect(only('lease-answer', a.tick(1000))).toMatchObject(granted)
+    const sent = a.receive('c', submit({ client: 'c#1', request: 2, lease: 1 }))
+    expect(only('refused', sent)).toMatchObject([{ code: 'ERR_COMPUTE_TIMEOUT' }])
+  })
+
+  it('ends when its value is applied, and not when the write before it is', () => {
+    const a = startWithWaiter()
+    a.submit(put('k'))
+    a.receive('c', submit({ client: 'c#1', request: 2, lease: 1 }))
+    expect(only('lease-answer', a.receive('b', appended(5, a.now)))).toEqual([])
+    expect(only('lease-answer', commit(a))).toMatchObject([{ to: 'b', answer: { version: at('2a:6') } }])
+  })
+
+  it('can be held and released by the leader itself', () => {
+    const a = startLeader()
+    a.replica.requests.requestLease(LEASE)
+    a.flush()
+    expect(a.receive('b', LEASE)).toEqual([])
+    a.replica.endLease(1, undefined, a.now)
+    expect(only('lease-answer', a.flush())).toMatchObject(granted)
+  })
+})

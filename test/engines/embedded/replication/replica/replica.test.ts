@@ -1,0 +1,183 @@
+import { describe, expect, it } from 'vitest'
+import {
+  type LeaseRequest,
+  type LeaseVerdict,
+  MAX_TERM_JUMP,
+} from '../../../../../src/engines/embedded/replication/log/messages.ts'
+import { only } from '../driver.ts'
+import { append, appended, at, entries, put, snapshot } from '../peer-messages.ts'
+import { type DrivenVoter, hello, startLeader, startVoter } from '../raft/driven-voter.ts'
+
+const MEMBERS = ['a', 'b', 'c']
+
+function startFollower(...options: Parameters<typeof startVoter>): DrivenVoter {
+  const a = startVoter(...options)
+  a.receive('b', append('1b', '1b:3', { commitIndex: 3 }))
+  return a
+}
+
+describe('a replica', () => {
+  it.each([
+    ['has said goodbye', { kind: 'bye' } as const],
+    ['has incompatible options', hello('b', ['x', 'y', 'z'])],
+    ['has sent an impossible term', append(`${MAX_TERM_JUMP + 2}b`, '1b:3')],
+  ])('ignores a peer that %s', (_name, message) => {
+    const a = startFollower()
+    a.receive('b', message)
+    a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
+    expect([a.replica.nodes, a.replica.leader, a.replica.log.last]).toEqual([['c'], undefined, at('1b:3')])
+  })
+
+  it('treats a hello from a new process of its leader as the loss of that leader', () => {
+    const a = startFollower()
+    a.receive('b', { ...hello('b', MEMBERS), client: 'b#2' })
+    expect([a.replica.leader, a.replica.isConnected('b')]).toEqual([undefined, true])
+  })
+
+  it('that leads steps down before it handles anything that follows the end of its lease', () => {
+    const [receiving, writing] = [startLeader(), startLeader()]
+    for (const a of [receiving, writing]) a.now += 4500
+    receiving.receive('b', appended(4, receiving.now))
+    writing.submit(put('x'))
+    expect([receiving.replica.acceptsWrites, writing.replica.log.last.sequence]).toEqual([false, 4])
+  })
+
+  it('does not acknowledge the replacement of a saved entry until it has saved that too', () => {
+    const a = startVoter()
+    a.receive('c', append('2c', '1b:2', { termStart: 3 }))
+    a.isDiskSlow = true
+    expect(a.receive('c', append('2c', '1b:2', { termStart: 3, entries: entries('2c:3') }))).toMatchObject([
+      { matchIndex: 2 },
+    ])
+    expect(a.actions.findLast(({ kind }) => kind === 'save')).toMatchObject({ entries: entries('2c:3') })
+    expect(a.completeSave()).toMatchObject([{ matchIndex: 3 }])
+  })
+
+  it('can end a disk fault by saving only the entries that the disk lacks', () => {
+    const a = startFollower()
+    a.failDisk()
+    a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
+    expect(a.replica.backlogBytes).toBeLessThan(Number.POSITIVE_INFINITY)
+    a.replica.saveBacklog()
+    expect(a.flush().at(-1)).toMatchObject({ recovered: true, matchIndex: 4 })
+    expect(a.actions).toContainEqual(
+      expect.objectContaining({ kind: 'save', state: undefined, entries: entries('1b:4') }),
+    )
+  })
+
+  it('must rewrite its whole state if a snapshot has replaced it during a disk fault', () => {
+    const a = startFollower()
+    a.failDisk()
+    a.receive('b', snapshot('1b', '1b:9'))
+    expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+  })
+
+  it('installs no snapshot that lacks a part, and no differences without a comparison', () => {
+    const a = startFollower()
+    a.receive('b', snapshot('1b', '1b:9', { last: undefined }))
+    a.receive('b', snapshot('1b', '1b:9', { index: 2 }))
+    a.receive('b', { ...snapshot('1b', '1b:9', { id: 2 }), kind: 'differences' })
+    expect(a.replica.table.lastApplied).toEqual(at('1b:3'))
+  })
+
+  it('records the deletions of its leased keys, and the snapshots that may hide one', () => {
+    const a = startFollower()
+    const lease = { hasSeenDeletion: false }
+    a.replica.leasedKeys.set('k', lease)
+    const deletion = entries('1b:4').map((entry) => ({ ...entry, operation: put('k', { bytes: undefined }) }))
+    a.receive('b', append('1b', '1b:3', { entries: deletion, commitIndex: 4 }))
+    expect(lease.hasSeenDeletion).toBe(true)
+
+    const { logGaps } = a.replica
+    a.receive('b', snapshot('1b', '1b:9'))
+    expect(a.replica.logGaps).toBeGreaterThan(logGaps)
+  })
+})
+
+describe('a write', () => {
+  it('is resent to a new leader in its original order, with a fresh window', () => {
+    const a = startFollower({ limits: { requests: 4, requestBytes: 1 << 20, leases: 10 } })
+    for (const key of ['x', 'y', 'z']) a.submit(put(key))
+    expect([2, 3].map((request) => a.replica.requests.hasSent(request))).toEqual([true, false])
+    expect(only('submit', a.receive('c', append('2c', '1b:3')))).toMatchObject([
+      { to: 'c', requests: [{ request: 1 }, { request: 2 }] },
+    ])
+  })
+
+  it('that its caller has given up on is never sent, and frees its place in the window', () => {
+    const a = startFollower({ limits: { requests: 2, requestBytes: 1 << 20, leases: 10 } })
+    for (const key of ['x', 'y', 'z']) a.submit(put(key))
+    for (const request of [2, 1]) a.replica.requests.forget(request)
+    expect(only('submit', a.flush())).toMatchObject([{ requests: [{ request: 3 }] }])
+  })
+
+  it('fails at once without a majority, unless the node is still looking for its peers', () => {
+    const a = startVoter()
+    for (const peer of ['b', 'c']) a.disconnect(peer)
+    a.replica.isSearching = true
+    a.submit(put('x'))
+    expect(a.outcomes).toEqual([])
+    a.replica.isSearching = false
+    a.flush()
+    expect(a.outcomes).toEqual(['1 ERR_NO_QUORUM'])
+  })
+})
+
+describe('a lease request', () => {
+  const request: LeaseRequest = {
+    kind: 'lease-request',
+    request: 1,
+    key: 'k',
+    hold: 1000,
+    newerThan: undefined,
+    wait: true,
+  }
+  const reports = (a: DrivenVoter) => a.actions.filter(({ kind }) => kind.startsWith('lease'))
+  const answer = (a: DrivenVoter, verdict: LeaseVerdict) =>
+    a.receive('b', { kind: 'lease-answer', request: 1, answer: verdict })
+
+  function startAsking(): DrivenVoter {
+    const a = startFollower()
+    a.replica.requests.requestLease(request)
+    expect([a.flush(), a.flush()]).toMatchObject([[{ kind: 'lease-request' }], []])
+    return a
+  }
+
+  it('is answered with a value only once this node has applied that value', () => {
+    const a = startAsking()
+    answer(a, { kind: 'value', version: at('1b:4') })
+    expect(reports(a)).toEqual([])
+    a.receive('b', append('1b', '1b:3', { entries: entries('1b:4'), commitIndex: 4 }))
+    expect([reports(a), a.replica.requests.isEmpty]).toMatchObject([[{ verdict: { kind: 'value' } }], true])
+  })
+
+  it("is resent to a new leader, and its predecessor's answer is void", () => {
+    const a = startAsking()
+    answer(a, { kind: 'value', version: at('1b:4') })
+    const sent = a.receive('c', append('2c', '1b:3', { entries: entries('2c:4'), commitIndex: 4 }))
+    expect([only('lease-request', sent), reports(a)]).toMatchObject([[{ to: 'c' }], []])
+  })
+
+  it('that is cancelled tells the leader, and ignores a grant that was on its way', () => {
+    const a = startAsking()
+    a.replica.endLease(1, undefined, a.now)
+    expect(a.flush()).toMatchObject([{ kind: 'lease-end' }])
+    answer(a, { kind: 'granted', expected: 'absent' })
+    expect(reports(a)).toEqual([])
+  })
+
+  it('that is granted is good for one write', () => {
+    const a = startAsking()
+    answer(a, { kind: 'granted', expected: 'absent' })
+    for (let count = 0; count < 2; count++) a.submit(put('k'), { lease: 1 })
+    expect(a.outcomes).toEqual(['2 ERR_COMPUTE_TIMEOUT'])
+  })
+
+  it('that is granted reports its loss, and then allows no write', () => {
+    const a = startAsking()
+    answer(a, { kind: 'granted', expected: 'absent' })
+    a.receive('b', { kind: 'lease-lost', request: 1 })
+    expect([reports(a), a.replica.requests.isEmpty]).toMatchObject([[{ kind: 'lease' }, { kind: 'lease-lost' }], true])
+    expect(a.submit(put('k'), { lease: 1 })).toEqual([])
+  })
+})
