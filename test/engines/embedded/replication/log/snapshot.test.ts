@@ -1,10 +1,11 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { ChangeQueue } from '../../../../../src/engines/embedded/change-queue.ts'
-import type { TableState } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
+import { IncomingSnapshot, type TableState } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
 import { Table, type TableChange, type TableEvent } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
+import { snapshot } from '../peer-messages.ts'
 import '../../../../support/seed.ts'
 
 const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
@@ -94,4 +95,16 @@ it('the changes of an installed snapshot are delivered step by step, and before 
       expect(shown).toEqual(subject.contents)
     }),
   )
+})
+
+it('an incoming snapshot accepts only the next part of the same transfer', () => {
+  const incoming = new IncomingSnapshot('a', 1, () => undefined)
+  const part = (id: number, index: number) => snapshot('1a', '1a:5', { id, index, last: undefined })
+  expect(incoming.add(part(1, 0))).toBeUndefined()
+  expect(incoming.isNext('a', part(1, 1))).toBe(true)
+  expect([
+    incoming.isNext('b', part(1, 1)),
+    incoming.isNext('a', part(2, 1)),
+    incoming.isNext('a', part(1, 2)),
+  ]).not.toContain(true)
 })
