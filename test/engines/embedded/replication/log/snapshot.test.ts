@@ -5,7 +5,7 @@ import { IncomingSnapshot, type TableState } from '../../../../../src/engines/em
 import { Table, type TableChange, type TableEvent } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
-import { snapshot } from '../peer-messages.ts'
+import { put, snapshot } from '../peer-messages.ts'
 import '../../../../support/seed.ts'
 
 const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
@@ -107,4 +107,24 @@ it('an incoming snapshot accepts only the next part of the same transfer', () =>
     incoming.isNext('a', part(2, 1)),
     incoming.isNext('a', part(1, 2)),
   ]).not.toContain(true)
+})
+
+it('a snapshot is read in bounded parts, and has each value once, as it was when the snapshot was taken', () => {
+  const table = Table.detached(reader, undefined)
+  const write = (key: string, text?: string) => {
+    const version = new Version(1, 'a', table.lastApplied.sequence + 1)
+    const operation = put(key, { bytes: text === undefined ? undefined : Buffer.from(text) })
+    table.apply({ version, at: 0, client: '', request: 0, floor: 0, operation })
+  }
+  for (const key of ['a', 'b', 'c', 'd', 'e']) write(key, 'old')
+  const taken = table.snapshot()
+  const read = (limit: number, bytes: number) =>
+    taken.next(limit, bytes).map((it) => `${it.key}=${Buffer.from(it.bytes)}`)
+
+  expect([read(1, 1000), read(9, 1)]).toEqual([['a=old'], ['b=old']])
+  for (const key of ['a', 'c', 'd', 'added']) write(key, 'new')
+  expect(read(1, 1000)).toEqual(['c=old'])
+  for (const key of ['c', 'e']) write(key)
+  write('c', 'again')
+  expect(read(9, 1000)).toEqual(['d=old', 'e=old'])
 })

@@ -82,6 +82,39 @@ describe.each(['earlier', 'later'])('when the side with the %s term leads the me
     expect(own.read('n')).toBe(16)
   })
 
+  it('a resent increment that the larger side merely repeated gives way to what followed its first copy', () => {
+    const { earlier, later, own, heal } = split(set('n', 10))
+    const expected = earlier.table.lastApplied
+    const first = earlier.apply(set('n', 11, { expected }), from('c', 1))
+    earlier.apply(set('n', 16, { expected: first }), from('d', 1))
+    later.apply(set('n', 11, { expected }), from('c', 1))
+    later.grow()
+    heal()
+    expect(own.read('n')).toBe(16)
+  })
+
+  it("a client's later deletion wins over its earlier write, which only the other side has", () => {
+    const { earlier, later, own, heal } = split(set('k', 'old'))
+    earlier.apply(set('k', 'new'), from('c', 1))
+    later.apply(remove('k'), from('c', 2, 2))
+    heal()
+    expect(own.read('k')).toBeUndefined()
+  })
+
+  it('a batch whose resent copy was refused is kept whole', () => {
+    const { earlier, later, own, heal } = split(set('k', 'old'))
+    const write = { bytes: encode('new'), ttl: undefined, stale: 0 }
+    const writes = [
+      { ...write, key: 'k', expected: earlier.table.lastApplied },
+      { ...write, key: 'l', expected: undefined },
+    ]
+    earlier.apply({ kind: 'write', writes }, from('c', 1))
+    later.apply(remove('k'), from('d', 1))
+    later.apply({ kind: 'write', writes }, from('c', 1))
+    heal()
+    expect([own.read('k'), own.read('l')]).toEqual(['new', 'new'])
+  })
+
   it('equal values from different requests are a conflict', () => {
     const { earlier, later, heal } = split(set('seat', 'free'))
     earlier.apply(set('seat', 'sold'), from('c', 1))

@@ -129,3 +129,10 @@ it('a write that an earlier merge has set aside does not count as deleted in the
   expect(stateOf(c)).toEqual({ kept: 0, removed: 0, order: 1, z: 3 })
   expect(setAside(c)).toEqual(['order=1', 'y=2'])
 })
+
+it('a side that is not trusted with a service cannot replace its state', () => {
+  const [own, theirs] = [new Side('a', 2, SHARED), new Side('b', 2, SHARED)]
+  theirs.apply(change('second', 1, { x: 1 }))
+  own.merge(theirs, { trusts: () => false })
+  expect(stateOf(own)).toEqual({ kept: 0, removed: 0 })
+})

@@ -1,4 +1,5 @@
 import type { Operation, Origin } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { MergePart } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { Merge } from '../../../../../src/engines/embedded/replication/merge/merge.ts'
@@ -61,7 +62,7 @@ export class Side {
     const request = { kind: 'merge-request', joinId: 1, vector: this.table.vector.copy() } as const
     const upload = new StateUpload(other.table, request, keysPerTurn, undefined, other.#tombstones)
     for (const part of upload.nextParts()) {
-      merge.add(part)
+      merge.add(asSent(part))
       upload.partReceived(part.index)
     }
 
@@ -77,4 +78,16 @@ export class Side {
       if (done) return conflicts
     }
   }
+}
+
+/** The wire format omits what an outcome expected and replaced. */
+function asSent(part: MergePart): MergePart {
+  if (part.last === undefined) return part
+  const sessions = part.last.sessions.map((session) => ({
+    ...session,
+    outcomes: session.outcomes.map(
+      ([request, { changed, refused, version }]) => [request, { changed, refused, version }] as const,
+    ),
+  }))
+  return { ...part, last: { ...part.last, sessions } }
 }

@@ -48,6 +48,18 @@ export function startLeader(options: Partial<OpenOptions> = {}): DrivenNode {
   return a
 }
 
+/** Starts `a` as the leader of a new store, whose followers have stored its whole log. */
+export function startEmptyLeader(followers: readonly string[], options: Partial<OpenOptions> = {}): DrivenNode {
+  const a = new Driver(new OpenReplica({ ...OPTIONS, openedAt: 1000, ...options }))
+  a.wait(1250)
+  for (const peer of followers) {
+    greet(a, peer, { hasData: false })
+    a.receive(peer, join('0:0'))
+  }
+  for (const peer of followers) acknowledge(a, peer)
+  return a
+}
+
 export function greet(a: DrivenNode, peer: string, { rank, ...more }: Partial<Hello> & { rank?: Rank } = {}) {
   const { setup } = a.replica.hello(false)
   const state = { openedAt: rank ? encodeRank(rank) : 2000, hasData: true, isLeader: false, highestTerm: 1 }

@@ -1,8 +1,10 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { decodeHello } from '../../../../../src/engines/embedded/replication/log/rank.ts'
-import { only } from '../driver.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { OpenReplica } from '../../../../../src/engines/embedded/replication/open/open-replica.ts'
+import { Driver, OPTIONS, only } from '../driver.ts'
 import { append, at, entries, put, snapshot, term } from '../peer-messages.ts'
-import { type DrivenNode, greet, startFollower, startJoining, startNode } from './driven-node.ts'
+import { type DrivenNode, greet, join, startFollower, startJoining, startNode } from './driven-node.ts'
 
 const rankOf = (a: DrivenNode) => decodeHello(a.replica.hello(false)).rank.kind
 
@@ -61,6 +63,36 @@ describe('a joining node', () => {
     expect(a.replica.ready).toBe(false)
     a.receive('b', append('1b', '1b:4', { commitIndex: 6, entries: entries('1b:5') }))
     expect(a.replica.ready).toBe(true)
+  })
+
+  it('ranks as stale if the leader dies before accepting it', () => {
+    const a = startJoining()
+    a.disconnect('b')
+    expect([rankOf(a), a.replica.role]).toEqual(['stale', 'joining'])
+  })
+
+  it('that has freed its table for a snapshot neither leads nor joins until it has read the table again', () => {
+    const a = startNode()
+    const large = entries('1b:4').map((entry) => ({
+      ...entry,
+      operation: put('x', { bytes: new Uint8Array(8 << 20) }),
+    }))
+    const saved = Table.detached(OPTIONS.reader, undefined)
+    for (const table of [saved, a.replica.table]) for (const entry of large) table.apply(entry)
+    const reload = vi.fn()
+    a.replica.outdated.reload = reload
+    greet(a, 'b', { isLeader: true })
+    a.tick(0)
+    a.receive('b', snapshot('1b', '1b:9', { joinId: 1, last: undefined }))
+    expect(a.replica.read('x')).toBeUndefined()
+
+    expect(only('join', a.receive('b', { kind: 'leave' }))).toEqual([])
+    a.disconnect('b')
+    a.wait(500)
+    expect([a.replica.role, reload.mock.calls.length]).toEqual(['alone', 1])
+    a.replica.outdated.restore(saved.state(), 'a')
+    a.wait(250)
+    expect([a.replica.role, a.replica.read('x')?.version]).toEqual(['loader', at('1b:4')])
   })
 
   it('follows and acknowledges as soon as it has installed a snapshot', () => {
@@ -132,7 +164,39 @@ describe('a follower', () => {
     a.wait(250)
     greet(a, 'c', { rank: { kind: 'stale', position: 1 } })
     a.disconnect('b')
+    a.wait(250)
+    greet(a, 'c', { rank: { kind: 'stale', position: 1 } })
     expect(a.replica.role).toBe('alone')
+  })
+
+  it("does not apply its previous leader's commit information to the log of the next one", () => {
+    const a = startFollower()
+    a.receive('b', append('1b', '1b:3', { commitIndex: 3, commitIfStored: 9 }))
+    a.receive('b', { kind: 'leave' })
+    a.receive('b', snapshot('2b', '2b:9', { joinId: 2 }))
+    expect([a.replica.log.last, a.replica.commitIndex]).toEqual([at('2b:9'), 0])
+  })
+
+  it('joins again if it gets differences that it cannot apply', () => {
+    const differences = { ...snapshot('1b', '1b:9', { joinId: 1 }), kind: 'differences' } as const
+    expect(only('join', startFollower().receive('b', differences))).toMatchObject([{ joinId: 2 }])
+  })
+
+  it('after a stall reads its waiting messages before it gives up on its leader', () => {
+    const a = startFollower()
+    a.wait(3500, () => greet(a, 'c'))
+    a.tick(2000)
+    expect(a.replica.leader).toBe('b')
+    a.tick(100)
+    expect(a.replica.leader).not.toBe('b')
+  })
+
+  it('that was frozen, and leads without its leader, ranks below the peers that it knew', () => {
+    const a = startFollower()
+    a.tick(6000)
+    for (const peer of ['b', 'c']) a.disconnect(peer)
+    a.wait(500)
+    expect(decodeHello(a.replica.hello(false))).toMatchObject({ isLeader: true, rank: { openedAt: 2001 } })
   })
 
   it('does not blame its leader for its own pause', () => {
@@ -179,4 +243,15 @@ describe('a follower', () => {
     a.disconnect('b')
     expect(a.replica.logGaps - before).toBe(gaps)
   })
+})
+
+it('a node that must not start empty leads only once a peer, which may start the store, has selected it', () => {
+  const sources = { awaitsPeers: () => false, awaitsDirectories: () => false, bootstrapProblem: () => 'no data' }
+  const a = new Driver(new OpenReplica({ ...OPTIONS, openedAt: 1000, sources }))
+  greet(a, 'b', { hasData: false })
+  a.wait(3000)
+  expect(a.replica.role).toBe('alone')
+  a.receive('b', join('0:0'))
+  a.wait(250)
+  expect(a.replica.role).toBe('loader')
 })

@@ -2,9 +2,19 @@ import { describe, expect, it } from 'vitest'
 import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { MergePart } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { decodeHello } from '../../../../../src/engines/embedded/replication/log/rank.ts'
+import { toFencingToken, type Version } from '../../../../../src/store/engine/version.ts'
 import { only } from '../driver.ts'
 import { at, put, term } from '../peer-messages.ts'
-import { acknowledge, type DrivenNode, greet, join, startFollower, startLeader, startNewLeader } from './driven-node.ts'
+import {
+  acknowledge,
+  type DrivenNode,
+  greet,
+  join,
+  startEmptyLeader,
+  startFollower,
+  startLeader,
+  startNewLeader,
+} from './driven-node.ts'
 
 /** Lets time pass while `b` and `c` keep responding. */
 function waitWithFollowers(a: DrivenNode, durationMs: number) {
@@ -41,7 +51,7 @@ describe('a new leader', () => {
 
   describe('that has passed over a silent peer', () => {
     function takeOver(): DrivenNode {
-      const a = startFollower()
+      const a = startFollower({ sources: { awaitsPeers: () => true, awaitsDirectories: () => false } })
       a.wait(5000, () => greet(a, 'c'))
       expect(a.replica.role).toBe('loader')
       return a
@@ -60,6 +70,10 @@ describe('a new leader', () => {
       const a = takeOver()
       expect(only('join', greet(a, 'c', { isLeader: true, highestTerm: 2 }))).toMatchObject([{ to: 'c' }])
       expect(a.replica.acceptsWrites).toBe(false)
+
+      // That peer may have acknowledged writes already.
+      a.disconnect('c')
+      expect(a.replica.role).toBe('alone')
     })
   })
 })
@@ -75,13 +89,40 @@ describe('a leader', () => {
   })
 
   it('without a directory does not substitute its own memory for the failed disks of its followers', () => {
-    const a = startLeader({ durable: false })
-    greet(a, 'd')
-    a.receive('d', join('1b:3'))
-    for (const peer of ['b', 'c', 'd']) acknowledge(a, peer, { recovered: false })
+    const a = startEmptyLeader(['b', 'c'], { durable: false })
     a.submit(put('x'))
-    for (const peer of ['b', 'c', 'd']) acknowledge(a, peer, { recovered: false })
+    for (const peer of ['b', 'c']) acknowledge(a, peer, { recovered: false })
     expect(a.outcomes).toEqual([])
+    acknowledge(a, 'b')
+    expect(a.outcomes).toEqual(['1 settled'])
+  })
+
+  it('asks the other followers when the one that it has asked for an acknowledgment is late', () => {
+    const a = startEmptyLeader(['b', 'c'], { durable: false })
+    const asked = (sent: ReturnType<typeof a.flush>) =>
+      only('append', sent).flatMap(({ canWait, to }) => (canWait ? [] : to))
+    // All followers are asked with the first heartbeat, the first write, and the size record that follows it.
+    a.tick(1)
+    a.submit(put('x'))
+    for (const peer of ['b', 'c', 'b', 'c']) acknowledge(a, peer)
+
+    expect(asked(a.submit(put('y')))).toEqual(['b'])
+    expect(asked(a.tick(25))).toEqual(['c'])
+  })
+
+  it('with `lag` commits a plain write with one copy, but a conditional write only with a majority', () => {
+    const peers = ['b', 'c', 'd', 'e']
+    const a = startEmptyLeader(peers, { lag: 100 })
+    a.submit(put('x'))
+    for (const peer of [...peers, ...peers]) acknowledge(a, peer)
+
+    a.submit(put('y'))
+    acknowledge(a, 'b')
+    a.submit(put('z', { expected: 'absent' }))
+    acknowledge(a, 'b')
+    expect(a.outcomes).toEqual(['1 settled', '2 settled'])
+    acknowledge(a, 'c')
+    expect(a.outcomes).toContain('3 settled')
   })
 
   it('ignores an acknowledgment of a later term, whose indexes refer to another log', () => {
@@ -201,6 +242,22 @@ describe('a leader that merges', () => {
 
     const sent = waitWithFollowers(a, 250)
     expect([only('leave', sent), only('merge-request', sent)]).toMatchObject([[{ to: 'd' }], [{ to: 'e' }]])
+  })
+
+  it('holds a fenced write until the merge is over, because the merge may revoke its lock', () => {
+    const a = startLeader({ mergeBatchSize: 1 })
+    for (const key of ['x', 'y', 'z']) a.submit(put(key))
+    a.submit(put('lock', ephemeralLifetime(a.replica.owner)))
+    const fence = toFencingToken(a.replica.read('lock')?.version as Version)
+    greet(a, 'd', { hasData: false })
+    a.receive('d', join('3d:4', '1b:3'))
+
+    // Each flush is now one turn.
+    a.isDiskSlow = true
+    a.receive('d', part(0, { last: { vector: [at('3d:4')], sessions: [] } }))
+    a.submit(put('guarded'), { fence })
+    for (let turn = 0; turn < 20; turn++) a.flush()
+    expect([a.replica.read('guarded'), a.outcomes]).toEqual([undefined, ['5 ERR_LOCK_LOST']])
   })
 
   it('does not leave while it lacks the writes of a node that is leaving too', () => {

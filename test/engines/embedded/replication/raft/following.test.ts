@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { only } from '../driver.ts'
-import { append, at, entries, snapshot, term } from '../peer-messages.ts'
+import { append, at, entries, put, snapshot, term } from '../peer-messages.ts'
 import { type DrivenVoter, hello, recoverReply, startVoter } from './driven-voter.ts'
 
 describe('a follower', () => {
@@ -65,6 +65,24 @@ describe('a follower', () => {
     a.disconnect('c')
     a.receive('c', hello('c', ['a', 'b', 'c']))
     expect(isReadyAfter('2c', '2c:9', { commitIndex: 9, termStart: 5 })).toBe(false)
+  })
+
+  it('acknowledges an `all` write only when the leader reports that all members have it', () => {
+    const a = startVoter()
+    a.receive('b', append('1b', '1b:3'))
+    a.submit(put('x'), { durability: 'all' })
+    const own = entries('1b:4').map((entry) => ({ ...entry, client: 'a#1', request: 1, operation: put('x') }))
+    a.receive('b', append('1b', '1b:3', { entries: own, commitIndex: 4, allIndex: 3 }))
+    expect(a.outcomes).toEqual([])
+    a.receive('b', append('1b', '1b:4', { commitIndex: 4, allIndex: 4 }))
+    expect(a.outcomes).toEqual(['1 settled'])
+  })
+
+  it('that has lost its state does not take a gap in its log for another history', () => {
+    const a = startVoter({}, { recovered: false })
+    a.receive('b', append('1b', '1b:9'))
+    a.receive('b', snapshot('1b', '1b:1'))
+    expect(a.replica.table.lastApplied).toEqual(at('1b:2'))
   })
 
   it('ignores the snapshot of a deposed leader', () => {

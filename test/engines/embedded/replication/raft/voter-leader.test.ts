@@ -94,6 +94,21 @@ describe('a leader', () => {
     expect(a.tick(4000)).toEqual([])
   })
 
+  it('that closes hands over only if its whole log is committed', () => {
+    const a = startLeader({ members: FIVE })
+    a.submit(put('x'))
+    a.receive('b', appended(5, a.now))
+    a.replica.close()
+    expect(only('timeout-now', a.flush())).toEqual([])
+  })
+
+  it('appends a write that is larger than its share of the disk quota, once nothing else is uncommitted', () => {
+    const a = startLeader()
+    a.replica.quota = { bytes: 1 << 20, reason: '' }
+    a.submit(put('x', { bytes: new Uint8Array(200_000) }))
+    expect(a.replica.log.last.sequence).toBe(5)
+  })
+
   it('refuses an `all` write at once if a member is not connected', () => {
     const a = startLeader()
     a.submit(put('x'), { durability: 'all' })

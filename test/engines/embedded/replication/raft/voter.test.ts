@@ -71,6 +71,20 @@ describe('a voter', () => {
     expect(only('vote-request', a.tick(3000))).toMatchObject([{ last: at('1b:3') }, { last: at('1b:3') }])
   })
 
+  it('keeps its incarnation across a restart, unless it has lost part of its state', () => {
+    const incarnationOf = (meta: Parameters<typeof startVoter>[1]) =>
+      only('vote', startVoter({ incarnation: 9 }, meta).receive('b', voteRequest('2b')))[0]?.incarnation
+    expect(incarnationOf({ incarnation: 4 })).toBe(4)
+    expect(incarnationOf({ incarnation: 0, recovered: false })).toBe(9)
+  })
+
+  it('ignores a member that claims the term of another', () => {
+    const a = startVoter()
+    expect(a.receive('c', voteRequest('2b'))).toEqual([])
+    a.receive('c', append('2b', '1b:3'))
+    expect(a.replica.leader).toBeUndefined()
+  })
+
   it('ignores the vote requests and appends of a node that is not a member', () => {
     const a = startVoter()
     a.receive('x', hello('x', ['a', 'b', 'c']))
@@ -122,6 +136,15 @@ describe('a candidate', () => {
     expect(only('vote-request', a.tick(6000))).toHaveLength(2)
     a.receive('b', append('1b', '1b:3'))
     expect(a.receive('c', vote('2a', { preVote: true }))).toEqual([])
+  })
+
+  it('requests no votes if it has found a leader by the time its term is saved', () => {
+    const a = startVoter()
+    a.tick(3000)
+    a.isDiskSlow = true
+    a.receive('b', vote('2a', { preVote: true }))
+    a.receive('c', append('3c', '1b:3'))
+    expect(a.completeSave()).toEqual([])
   })
 
   it('gives up when its disk fails', () => {
@@ -183,6 +206,17 @@ describe('a voter that has lost its state', () => {
     a.receive('b', fromLeader())
     a.receive('c', recoverReply('2c'))
     expect(a.replica.recovered).toBe(false)
+  })
+
+  it('does not return to an earlier term that a majority reports', () => {
+    const a = startVoter({}, { recovered: false, currentTerm: term('5c') })
+    for (const peer of ['b', 'c']) a.receive(peer, recoverReply('1b'))
+    expect(a.receive('b', append('1b', '1b:3'))).toMatchObject([{ matchIndex: undefined, currentTerm: term('5c') }])
+  })
+
+  it('keeps asking until it has recovered', () => {
+    expect(only('recover', startRecovering().tick(1000))).toHaveLength(2)
+    expect(only('recover', startVoter().tick(1000))).toEqual([])
   })
 
   it('ignores the replies to another incarnation', () => {

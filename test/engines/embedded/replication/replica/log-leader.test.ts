@@ -1,12 +1,13 @@
 import { describe, expect, it } from 'vitest'
-import type { Increment } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { ephemeralLifetime, type Increment } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseRequest, Request, Submit } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { keepExpiryMarkers } from '../../../../../src/engines/embedded/replication/replica/relative-writes.ts'
 import { decode, encode } from '../../../../../src/erlang/term/index.ts'
 import type { Put } from '../../../../../src/store/engine/engine.ts'
+import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
 import { append, appended, at, entries, put } from '../peer-messages.ts'
-import { type DrivenVoter, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
+import { type DrivenVoter, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
 const INCREMENT: Increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 }
 const LEASE: LeaseRequest = {
@@ -101,6 +102,47 @@ describe('a leader', () => {
     expect(only('refused', a.receive('b', submit({ fence: 7, request: 2 })))).toMatchObject([{ code: 'ERR_LOCK_LOST' }])
   })
 
+  it("neither appends a node's later write nor confirms its read while an earlier write of that node is held", () => {
+    const a = startLeader()
+    a.replica.quota = { bytes: 1 << 20, reason: '' }
+    const large = put('k', { bytes: new Uint8Array(100_000) })
+    for (const [index, operation] of [large, large, put('k')].entries())
+      a.receive('b', submit({ request: index + 1, operation }))
+    expect(a.replica.log.last.sequence).toBe(5)
+    expect(a.replica.readIndexFor('b', { term: a.replica.leaderTerm })).toBeUndefined()
+  })
+
+  it("refuses a peer's writes beyond its limit, until earlier ones are committed", () => {
+    const a = startLeader({ limits: { requests: 1, requestBytes: 1 << 20, leases: 1 } })
+    const refusalsOf = (request: number) => only('refused', a.receive('b', submit({ request })))
+    expect([refusalsOf(1), refusalsOf(2)]).toMatchObject([[], [{ code: 'ERR_LIMIT' }]])
+    commit(a)
+    expect(refusalsOf(3)).toEqual([])
+  })
+
+  it('removes a value that was written under its predecessor when it expires', () => {
+    const a = startVoter()
+    const written = entries('1b:4').map((entry) => ({ ...entry, operation: put('k', { ttl: 6500 }) }))
+    a.receive('b', append('1b', '1b:3', { entries: written, commitIndex: 4 }))
+    a.tick(6000)
+    for (const preVote of [true, false]) a.receive('b', vote('2a', { preVote }))
+    commit(a)
+    a.tick(500)
+    commit(a)
+    expect(a.replica.table.size).toBe(0)
+  })
+
+  it.each([
+    ['a string', { bytes: encode('text') }],
+    ['an ephemeral value', ephemeralLifetime(ownerId('a#1'))],
+  ])('does not increment %s', (_name, value) => {
+    const a = startLeader()
+    a.submit(put('n', value))
+    a.submit(INCREMENT)
+    commit(a)
+    expect(a.replica.read('n')?.version).toEqual(at('2a:5'))
+  })
+
   it('keeps the expiry of a key for a write that asks for that, however late the write arrives', () => {
     const a = startLeader()
     for (const key of ['kept', 'renewed']) a.submit(put(key, { ttl: 10_000 }))
@@ -146,6 +188,14 @@ describe('a compute lease', () => {
     a.receive('c', submit({ client: 'c#1', request: 2, lease: 1 }))
     expect(only('lease-answer', a.receive('b', appended(5, a.now)))).toEqual([])
     expect(only('lease-answer', commit(a))).toMatchObject([{ to: 'b', answer: { version: at('2a:6') } }])
+  })
+
+  it('is not granted before the leader has applied what its predecessors committed', () => {
+    const a = startCandidate()
+    a.receive('b', vote('2a'))
+    a.receive('b', appended(3, a.now))
+    expect(only('lease-answer', a.receive('b', LEASE))).toEqual([])
+    expect(only('lease-answer', commit(a))).toMatchObject(granted)
   })
 
   it('can be held and released by the leader itself', () => {

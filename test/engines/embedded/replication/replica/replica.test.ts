@@ -111,6 +111,15 @@ describe('a write', () => {
     expect(only('submit', a.flush())).toMatchObject([{ requests: [{ request: 3 }] }])
   })
 
+  it('is acknowledged if it arrives as part of a snapshot', () => {
+    const a = startFollower()
+    for (const key of ['x', 'y']) a.submit(put(key))
+    const outcome = { version: at('1b:4'), changed: [true], refused: undefined }
+    const last = { vector: [], sessions: [{ client: 'a#1', floor: 1, outcomes: [[1, outcome] as const] }] }
+    a.receive('b', snapshot('1b', '1b:9', { last }))
+    expect(a.outcomes).toEqual(['1 settled'])
+  })
+
   it('fails at once without a majority, unless the node is still looking for its peers', () => {
     const a = startVoter()
     for (const peer of ['b', 'c']) a.disconnect(peer)
