@@ -11,8 +11,12 @@ export type Libraries = typeof today
 
 /** Loads the given release, or else the one that `describeReleased` uses. */
 export function loadReleased(version?: string): Libraries {
+  return loadLibraries((id) => requireReleased(id, version))
+}
+
+export function loadLibraries(require: (id: string) => unknown): Libraries {
   const ids = ['bullmq', 'tsunagi/bullmq', 'tsunagi/express-session', 'tsunagi']
-  return Object.assign({}, ...ids.map((id) => requireReleased(id, version)))
+  return Object.assign({}, ...ids.map((id) => require(id)))
 }
 
 export const WAIT = { timeout: 30_000 }

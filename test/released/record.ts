@@ -1,42 +1,82 @@
-// Runs `application.ts`, `chat.ts` and `orders.ts` on the last release, and saves their data in
-// `fixtures/VERSION/application`: as a directory, as backup files, and as dumps of PostgreSQL and Redis.
-// Run `npm run record:released` once per release.
+// Runs `application.ts`, `chat.ts`, `orders.ts` and `semaphores.ts`, and saves their data in `fixtures/VERSION/application`:
+// as a directory, as backup files, and as dumps of PostgreSQL, Redis and each shard of a Redis Cluster.
+//
+//   npm run record:released            the last release
+//   npm run record:released -- 1.2.0   the build in `dist`, as that upcoming version
 import { execFileSync } from 'node:child_process'
-import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
+import { createRequire } from 'node:module'
+import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import type { StartOptions } from '../../src/index.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
+import { RedisCluster } from '../support/redis-cluster.ts'
 import { RedisServer } from '../support/redis-server.ts'
-import { loadReleased, STORES, writeData } from './application.ts'
-import { directoryOf, LAST_RELEASE, requireReleased } from './build.ts'
+import { loadLibraries, STORES, writeData } from './application.ts'
+import { type Build, LAST_RELEASE, releasedDirectory } from './build.ts'
 import { writeChats } from './chat.ts'
 import { writeOrders } from './orders.ts'
+import { fillSemaphore, KEEPER } from './semaphores.ts'
 
-const target = fileURLToPath(new URL(`fixtures/${LAST_RELEASE}/application`, import.meta.url))
-const released = loadReleased(LAST_RELEASE)
+const [version = LAST_RELEASE] = process.argv.slice(2)
+const root = version === LAST_RELEASE ? releasedDirectory : fileURLToPath(new URL('../..', import.meta.url))
+const target = fileURLToPath(new URL(`fixtures/${version}/application`, import.meta.url))
+if (existsSync(target)) throw new Error(`${target} exists. Delete it only if that version had not been released then.`)
+
+const require = createRequire(join(root, 'package.json'))
+const build: Build = require('tsunagi')
+const libraries = loadLibraries(require)
 
 using directory = new Folder()
+using membersDirectory = new Folder()
 await using postgres = await PostgresServer.start()
 await using redis = await RedisServer.start()
-for (const stores of [`file:${directory.path}`, postgres.url, redis.url]) {
+await using shards = await RedisCluster.start({ hasReplicas: false })
+const locations = [`file:${directory.path}`, postgres.url, redis.url, shards.url]
+for (const stores of locations) {
   await using cluster = await Cluster.create()
-  await writeData(await cluster.start('writer', { stores }, released.startNode), released)
-  await writeChats(cluster, stores, requireReleased('tsunagi', LAST_RELEASE))
-  await writeOrders(cluster, stores, requireReleased('tsunagi', LAST_RELEASE))
+  await writeData(await cluster.start('writer', { stores }, build.startNode), libraries)
+  await writeChats(cluster, stores, build)
+  await writeOrders(cluster, stores, build)
 }
 
 mkdirSync(join(target, 'backups'), { recursive: true })
-cpSync(directory.path, join(target, 'directory'), { recursive: true, force: false, errorOnExist: true })
-
-const command = join(directoryOf(LAST_RELEASE), 'dist/cli/main.js')
+const command = join(root, 'dist/cli/main.js')
 for (const store of STORES) {
   const file = join(target, `backups/${store}.jsonl`)
   execFileSync(process.execPath, [command, 'store', 'export', `file:${directory.path}`, file, '--store', store])
 }
 
-// Older versions of psql do not know the `\restrict` command.
-const dump = execFileSync('pg_dump', ['--no-owner', postgres.url], { encoding: 'utf8' })
-writeFileSync(join(target, 'postgres.sql'), dump.replaceAll(/^\\(un)?restrict .*\n/gm, ''))
-execFileSync('redis-cli', ['-u', redis.url, '--rdb', join(target, 'dump.rdb')])
+/** Calls `save` while a node holds the semaphore. */
+async function whileHeld(stores: NonNullable<StartOptions['stores']>, save: () => void): Promise<void> {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('keeper', { stores }, build.startNode)
+  await fillSemaphore(node.store({ name: 'shop' }))
+  save()
+}
+
+/** A directory's `lock` file describes a process on this machine. */
+function copy({ path }: Folder, name: string): void {
+  cpSync(path, join(target, name), { recursive: true, filter: (file) => basename(file) !== 'lock' })
+}
+
+function dumpRedis({ url }: RedisServer, name: string): void {
+  execFileSync('redis-cli', ['-u', url, '--rdb', join(target, name)], { stdio: 'pipe' })
+}
+
+await whileHeld(`file:${directory.path}`, () => copy(directory, 'directory'))
+await whileHeld({ directory: membersDirectory.path, ...KEEPER }, () => copy(membersDirectory, 'members'))
+await whileHeld(postgres.url, () => {
+  // Older versions of psql do not know the `\restrict` command.
+  const dump = execFileSync('pg_dump', ['--no-owner', postgres.url], { encoding: 'utf8' })
+  writeFileSync(join(target, 'postgres.sql'), dump.replaceAll(/^\\(un)?restrict .*\n/gm, ''))
+})
+
+// Redis would otherwise wait 5 seconds for further replicas.
+await redis.command('config', 'set', 'repl-diskless-sync-delay', '0')
+await whileHeld(redis.url, () => dumpRedis(redis, 'dump.rdb'))
+await whileHeld(shards.url, () => {
+  for (const [index, server] of shards.servers.entries()) dumpRedis(server, `shard-${index}.rdb`)
+})
