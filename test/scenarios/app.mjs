@@ -5,9 +5,10 @@ import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 import { openCoordination } from './coordination.mjs'
+import { openValues } from './values.mjs'
 import { openWorkload } from './workload.mjs'
 
-const { ACTORS, AUTHORS, DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080 } = process.env
+const { ACTORS, AUTHORS, DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080, VALUES } = process.env
 
 // A broken release never starts its node.
 while (existsSync(`${process.env.HOME}/broken`)) await sleep(600_000)
@@ -18,7 +19,10 @@ node.on('nodeup', (name) => console.log(`connected to ${name}`))
 const workload = openWorkload(node, {
   jobLog: JOB_LOG,
   hasActors: ACTORS === 'true',
-  more: AUTHORS && openCoordination(node, { authors: AUTHORS.split(','), jobLog: JOB_LOG, port: PORT }),
+  more: [
+    AUTHORS && openCoordination(node, { authors: AUTHORS.split(','), jobLog: JOB_LOG, port: PORT }),
+    VALUES && openValues(node, { jobLog: JOB_LOG, port: PORT }),
+  ],
 })
 
 const checks = {

@@ -78,7 +78,7 @@ export function install(path) {
       npm(work, 'install', packed)
       renameSync(work, folder)
     }
-    for (const file of ['app.mjs', 'coordination.mjs', 'shop.mjs', 'workload.mjs'])
+    for (const file of ['app.mjs', 'coordination.mjs', 'shop.mjs', 'values.mjs', 'workload.mjs'])
       copyFileSync(join(here, file), join(folder, file))
     cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
     appendFileSync(join(folder, 'app.mjs'), documentedCode())

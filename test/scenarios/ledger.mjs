@@ -12,6 +12,7 @@ import { JobRecords } from './records/jobs.mjs'
 import { MessageRecords } from './records/messages.mjs'
 import { LockRecords, ServiceRecords } from './records/sequences.mjs'
 import { SessionRecords } from './records/sessions.mjs'
+import { AlarmRecords, CounterRecords, ExpiryRecords } from './records/values.mjs'
 
 const CLIENTS = 4
 const THINK_TIME_MS = 20
@@ -49,12 +50,13 @@ export class Ledger {
    * @param options.actors the number of actors, each with storage, tasks and a WebSocket
    * @param options.hasService whether to call the service
    * @param options.hasCoordination whether to use the features in coordination.mjs
+   * @param options.hasValues whether to use those in values.mjs
    * @param options.ratePerSecond sends steps at this rate, even while others hang. By default, each of four clients waits for its reply
    * @param options.retriesConnections whether a refused or reset connection is acceptable
    */
   constructor(options) {
     this.#options = { ...defaults, ...options }
-    const { actors, excuse, hasCoordination, hasService, jobLog } = this.#options
+    const { actors, excuse, hasCoordination, hasService, hasValues, jobLog } = this.#options
     writeFileSync(jobLog, '')
     this.findings = new Findings(excuse)
 
@@ -65,6 +67,7 @@ export class Ledger {
       ...(hasService ? [ServiceRecords] : []),
       ...(actors > 0 ? [ActorRecords] : []),
       ...(hasCoordination ? [MessageRecords, ComputationRecords, LockRecords] : []),
+      ...(hasValues ? [CounterRecords, ExpiryRecords, AlarmRecords] : []),
     ].map((Records) => new Records(context))
     this.#operations = this.#records.flatMap((records) =>
       Object.entries(records.operations).map(([kind, operation]) => ({ kind, send: operation.bind(records) })),

@@ -112,6 +112,7 @@ function missingFor(name) {
     return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
   if (name in cells && !has('dnsmasq', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'redis-server', 'unshare'))
     return 'root and scripts/services-setup.sh'
+  if (cells[name]?.setup.server === 'pooler' && !has('pgbouncer')) return 'root and scripts/services-setup.sh'
   if (name in rollouts && !has('ip', 'nsenter', 'openssl', 'unshare')) return 'root, iproute2, OpenSSL and util-linux'
   if (name in rollouts && !existsSync(programs)) return 'test/kubernetes/setup.sh'
 }

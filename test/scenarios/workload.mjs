@@ -70,9 +70,9 @@ async function inBatches(count, write) {
  * Opens the stores without waiting for them, as most applications do.
  *
  * @param options.jobLog a file outside the cluster, to which workers append the id of each job that they run
- * @param options.more further operations
+ * @param options.more further groups of operations
  */
-export function openWorkload(node, { directory, jobLog, hasActors, more }) {
+export function openWorkload(node, { directory, jobLog, hasActors, more = [] }) {
   const storage = (name) => (directory === undefined ? {} : { directory: `${directory}/${name}` })
 
   const sessions = new TsunagiSessionStore(node, storage('sessions'))
@@ -107,7 +107,7 @@ export function openWorkload(node, { directory, jobLog, hasActors, more }) {
   if (hasActors) void node.hostActors({ Counter }, { idleTimeout: 600_000 })
 
   const operations = {
-    ...more,
+    ...Object.assign({}, ...more),
 
     /** With `taskWindowMs`, each counter also schedules a task. Their due times are spread evenly over that period. */
     async 'increment-counters'({ id, first = 0, count, taskWindowMs = 0 }) {

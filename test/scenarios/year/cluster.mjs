@@ -1,9 +1,10 @@
 // One setup of table.mjs: app.mjs on the hosts of a private network, and the database if it has one.
 import { execFile } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../clock.mjs'
 import { Orchestrator } from '../process-managers.mjs'
-import { COOKIE, HOSTS, hostOf, ipOf, isolateHosts, servers, within } from '../recipes/network.mjs'
+import { COOKIE, DATABASE_URL, HOSTS, hostOf, ipOf, isolateHosts, servers, within } from '../recipes/network.mjs'
 import { call } from '../requests.mjs'
 
 const COMMAND_TIMEOUT_MS = 60_000
@@ -16,9 +17,11 @@ function nodeName({ hasContainers, isIsolated }, id) {
 export class Cluster extends Orchestrator {
   /** The running database, with `stop` and `start`. */
   database
+  /** How many warnings the processes have logged about SQL functions that their role cannot install. */
+  schemaWarnings = 0
   #options
 
-  constructor({ setup, build, env: baseEnv, log }) {
+  constructor({ setup, build, env: baseEnv, hasValues, log }) {
     const nameOf = (id) => nodeName(setup, id)
     const env = {
       ...baseEnv,
@@ -27,10 +30,15 @@ export class Cluster extends Orchestrator {
       TSUNAGI_COOKIE: COOKIE,
       ...(!setup.isIsolated && { TSUNAGI_PEERS: HOSTS.slice(0, setup.nodes).map(hostOf).join() }),
       TSUNAGI_PORTS: '4370-4379',
+      ...(hasValues && { VALUES: 'true' }),
       ...(setup.url && { TSUNAGI_STORE: setup.url }),
       ...(setup.hasMembers && { MEMBERS: HOSTS.slice(0, setup.nodes).map(nameOf).join() }),
     }
-    super({ build, env, hasProbe: true, log })
+    const logOutput = (line) => {
+      if (line.includes('can use only the SQL functions')) this.schemaWarnings++
+      log(line)
+    }
+    super({ build, env, hasProbe: true, log: logOutput })
     this.#options = { build, env, log }
     this.setup = setup
 
@@ -49,10 +57,29 @@ export class Cluster extends Orchestrator {
   async open(build) {
     if (this.setup.isIsolated) isolateHosts()
     this.database = await servers[this.setup.server]?.()
+    if (this.setup.hasLimitedRole) {
+      await this.#administer('-c', `create role ${this.#role} login; revoke create on schema public from public`)
+      await this.installSchema(build)
+    }
     if (this.setup.hasMembers) return this.startOn(this.machines, build)
 
     await this.startOn(this.machines.slice(0, 1), build)
     await this.startOn(this.machines.slice(1), build)
+  }
+
+  /** Has an administrator run the output of a build's `tsunagi store schema`. */
+  async installSchema(build = this.#options.build) {
+    const file = join(this.#options.env.HOME, 'schema.sql')
+    writeFileSync(file, await this.tsunagi(['store', 'schema', '--schema', 'tsunagi', '--role', this.#role], { build }))
+    await this.#administer('-f', file)
+  }
+
+  get #role() {
+    return new URL(this.setup.url).username
+  }
+
+  #administer(...args) {
+    return this.run(['psql', '-X', '-v', 'ON_ERROR_STOP=1', ...args, DATABASE_URL])
   }
 
   async startOn(machines, build) {
@@ -90,11 +117,8 @@ export class Cluster extends Orchestrator {
     })
   }
 
-  tsunagi(args, options) {
-    return this.run(
-      [process.execPath, join(this.#options.build, 'node_modules/tsunagi/dist/cli/main.js'), ...args],
-      options,
-    )
+  tsunagi(args, { build = this.#options.build, ...options } = {}) {
+    return this.run([process.execPath, join(build, 'node_modules/tsunagi/dist/cli/main.js'), ...args], options)
   }
 
   /** The problems that `tsunagi status` lists. */

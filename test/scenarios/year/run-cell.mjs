@@ -19,8 +19,10 @@ await buildNetwork()
 const { name, build, old, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
 const { setup, event, outcome } = cells[name]
 
+const isUpgrade = event === 'upgrade-rollback'
+
 const incident = {}
-const cluster = new Cluster({ setup, build, env, log })
+const cluster = new Cluster({ setup, build, env, hasValues: isUpgrade, log })
 const ledger = new Ledger({
   targets: () => cluster.urls,
   size,
@@ -28,6 +30,7 @@ const ledger = new Ledger({
   log,
   actors: Math.ceil(size.sessions / SESSIONS_PER_ACTOR),
   hasCoordination: true,
+  hasValues: isUpgrade,
   ratePerSecond: RATE_PER_SECOND,
   taskWindowMs: TASK_WINDOW_MS,
   excuse: (what, steps) => [...outcome.excuse(what, steps, incident), ...excuseDisruption(what, steps, incident)],
@@ -69,7 +72,7 @@ function logSteps() {
 }
 process.once('exit', logSteps)
 
-await cluster.open(event === 'upgrade-rollback' ? old : build)
+await cluster.open(isUpgrade ? old : build)
 log('seeding')
 await ledger.start()
 

@@ -1,5 +1,5 @@
 // An ordinary year: what each event may cost on each setup. The table in docs/start/where-data-lives.md states the same for users.
-import { DATABASE_URL, REDIS_URL } from '../recipes/network.mjs'
+import { DATABASE_URL, LIMITED_URL, POOLER_URL, REDIS_URL } from '../recipes/network.mjs'
 import {
   EVERYTHING,
   NO_DATABASE,
@@ -27,6 +27,12 @@ const setups = {
   isolated: { ...onPostgres, hasContainers: true, isIsolated: true, nodes: 1 },
 }
 
+/** Further ways to use PostgreSQL, which only go through an upgrade. It must cost nothing. */
+const upgradeSetups = {
+  pooler: { ...onPostgres, server: 'pooler', url: POOLER_URL },
+  'limited-role': { ...onPostgres, url: LIMITED_URL, hasLimitedRole: true },
+}
+
 // biome-ignore format: one column per setup
 const losses = {
   //                   memory-2      memory-3      directory     members       postgres      redis         containers    isolated
@@ -45,8 +51,12 @@ const losses = {
 }
 
 /** The cells, by names such as `year/postgres/kill-loader`. */
-export const cells = Object.fromEntries(
-  Object.entries(setups).flatMap(([name, setup], column) =>
+export const cells = Object.fromEntries([
+  ...Object.entries(setups).flatMap(([name, setup], column) =>
     Object.entries(losses).map(([event, row]) => [`year/${name}/${event}`, { setup, event, outcome: row[column] }]),
   ),
-)
+  ...Object.entries(upgradeSetups).map(([name, setup]) => [
+    `year/${name}/upgrade-rollback`,
+    { setup, event: 'upgrade-rollback', outcome: NOTHING },
+  ]),
+])
