@@ -6,14 +6,16 @@ import { blocksOf, top } from '../docs/pages.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 
-export type Runtime = 'Node.js' | 'Bun' | 'Deno'
+export type Runtime = 'Node.js' | 'Bun' | 'Deno' | 'Deno 2.9.6'
 
 export const OTHER_RUNTIMES = ['Bun', 'Deno'] as const
 
 /** The binaries that the `bun` and `deno` packages copy in their install scripts. */
 const RELEASES = {
   Bun: { name: '@oven/bun-linux-x64', version: '1.5.0', binary: 'bin/bun' },
-  Deno: { name: '@deno/linux-x64-glibc', version: '2.9.6', binary: 'deno' },
+  Deno: { name: '@deno/linux-x64-glibc', version: '2.9.10', binary: 'deno' },
+  // Its TLS client skips the checks of a certificate that it cannot parse.
+  'Deno 2.9.6': { name: '@deno/linux-x64-glibc', version: '2.9.6', binary: 'deno' },
 }
 
 /** The flags in docs/reference/compatibility.md. */
@@ -23,7 +25,7 @@ export const DENO_FLAGS = ['--allow-net', '--allow-env', '--allow-sys', '--allow
 export function binaryOf(runtime: Runtime): string {
   if (runtime === 'Node.js') return process.execPath
   const { name, version, binary } = RELEASES[runtime]
-  const folder = join(top, 'node_modules/.cache/tsunagi-runtimes', `${runtime}-${version}`)
+  const folder = join(top, 'node_modules/.cache/tsunagi-runtimes', `${binary.split('/').at(-1)}-${version}`)
   if (!existsSync(folder)) install(`${name}@${version}`, folder)
   return join(folder, 'node_modules', name, binary)
 }
@@ -80,7 +82,7 @@ export class Project implements AsyncDisposable {
 
   /** Runs a program. `args` start with its file. */
   run(runtime: Runtime, args: readonly string[], options?: RunOptions): OsProcess {
-    return this.command(runtime, runtime === 'Deno' ? ['run', ...DENO_FLAGS, ...args] : args, options)
+    return this.command(runtime, runtime.startsWith('Deno') ? ['run', ...DENO_FLAGS, ...args] : args, options)
   }
 
   /** Runs a runtime's binary with exactly these arguments. */

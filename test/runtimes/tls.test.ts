@@ -29,7 +29,7 @@ const INVALID = [
 const AUTHORITIES = [
   ['RSA', 'rsa:2048', '-sha512'],
   ['RSA-PSS', 'rsa:2048', '-sha384 -sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest'],
-  ['P-521', 'ec -pkeyopt ec_paramgen_curve:P-521', '-sha512'],
+  ['P-384', 'ec -pkeyopt ec_paramgen_curve:P-384', '-sha256'],
   ['Ed25519', 'ed25519', '-set_serial 1'],
 ] as const
 
@@ -73,7 +73,13 @@ describeOtp('TLS', (release) => {
     return subject
   }
 
-  describe.each(OTHER_RUNTIMES)('on %s', (runtime) => {
+  describe.each([...OTHER_RUNTIMES, 'Deno 2.9.6'] as const)('on %s', (runtime) => {
+    /** Only the old Deno cannot verify some valid certificates. */
+    async function expectUnverified(subject: OsProcess, warning: RegExp): Promise<void> {
+      if (runtime === 'Deno 2.9.6') await subject.waitForOutput(warning)
+      else expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
+    }
+
     describe.each(['1.2', '1.3'] as const)('version %s', (version) => {
       const versions = [`{versions,['tlsv${version}']}`]
       const startErlang = (certificate: string | null) =>
@@ -96,7 +102,7 @@ describeOtp('TLS', (release) => {
         const [subject, erl] = await Promise.all([start(runtime), startErlang(certificate)])
         expect(await erl.eval(`net_kernel:connect_node('${NAME}')`)).toBe('false')
         // Deno reports a certificate outside its validity period as untrusted.
-        const [code, logged] = runtime === 'Deno' ? UNTRUSTED : diagnosis
+        const [code, logged] = runtime === 'Bun' ? diagnosis : UNTRUSTED
         await subject.waitForOutput(logged)
         expect(await ask(subject, 'connect', erl.name)).toMatchObject({ code })
         expect(await ask(subject, 'links')).toEqual([])
@@ -197,7 +203,7 @@ describeOtp('TLS', (release) => {
       }
       expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
       expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
-      if (runtime === 'Deno') await subject.waitForOutput(/"CN=old" has X.509 version 1, so an attacker/)
+      await expectUnverified(subject, /"CN=old" has X.509 version 1, so an attacker/)
     })
 
     it.each(Object.entries(MALFORMATIONS))('refuses a dialed peer whose certificate has %s', async (_, malform) => {
@@ -232,15 +238,29 @@ describeOtp('TLS', (release) => {
       expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
     })
 
-    it('accepts a peer under a CA with a very large RSA key, which Deno warns about', async () => {
-      openssl('req -x509 -newkey rsa:4104 -nodes -subj /CN=large -keyout large.key -out large.crt')
-      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
-      sign('under-large', 'large', '-days 2 -extfile leaf.ext')
+    it.each(['rsa:4104', 'ec -pkeyopt ec_paramgen_curve:P-521'])(
+      'accepts a peer under a large key: %s',
+      async (key) => {
+        const subject = await dialUnder(`-newkey ${key} -subj /CN=large`)
+        await expectUnverified(subject, /"CN=large" has a key that is too large/)
+      },
+    )
 
-      const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'large'), checkHost: false })
-      expect(await ask(subject, 'connect', (await startPeer('under-large')).name)).toBe('connected')
-      if (runtime === 'Deno') await subject.waitForOutput(/"CN=large" has a key that Deno cannot load/)
+    it('accepts a peer under a CA with an empty subject', async () => {
+      const subject = await dialUnder('-newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /')
+      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
     })
+
+    /** Creates a CA with these flags, and connects to a peer that has a certificate from it. */
+    async function dialUnder(flags: string): Promise<OsProcess> {
+      openssl(`req -x509 ${flags} -nodes -keyout root.key -out root.crt`)
+      writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
+      sign('under-root', 'root', '-days 2 -extfile leaf.ext')
+
+      const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'root'), checkHost: false })
+      expect(await ask(subject, 'connect', (await startPeer('under-root')).name)).toBe('connected')
+      return subject
+    }
 
     it("accepts a chain under a version 1 root that has not issued this node's own certificate", async () => {
       openssl(`req ${newKey('old-root')} -out old-root.csr`)

@@ -1,10 +1,11 @@
-// Deno's TLS client (as of 2.9) has a fallback for certificates that it cannot parse, and a peer can provoke it with
+// Before 2.9.10, Deno's TLS client has a fallback for certificates that it cannot parse, and a peer can provoke it with
 // one stray byte. It then only compares the issuers' names, and does not check that the peer has its certificate's key.
 //
-// So on Deno, a dialed peer's certificate must be, byte for byte, one that a trusted CA has signed. That leaves the peer
+// So there, a dialed peer's certificate must be, byte for byte, one that a trusted CA has signed. That leaves the peer
 // no way to make it unparsable, and Deno's own checks apply. This file adds to those checks; it does not replace them.
 import { constants, type KeyObject, verify, X509Certificate } from 'node:crypto'
 import type { DetailedPeerCertificate, TLSSocket } from 'node:tls'
+import { isOlder } from '../../base/optional-package.ts'
 import { warnOnce } from '../../base/options.ts'
 import { wallClock } from '../../base/timers.ts'
 import { parseCertificates } from './tls-certificate.ts'
@@ -15,11 +16,13 @@ interface SentCertificate extends SignedCertificate {
   readonly x509: X509Certificate
 }
 
+const FIXED_DENO = '2.9.10'
 const UNTRUSTED_CODE = 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'
 
 /** Returns an error code if the runtime has accepted a dialed peer's chain that is not valid. */
 export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): string | undefined {
-  if (process.versions.deno === undefined) return undefined
+  const { deno } = process.versions
+  if (deno === undefined || !isOlder(deno, FIXED_DENO)) return undefined
   const [leaf, ...others] = peerChain(socket)
   if (leaf === undefined) return UNTRUSTED_CODE
 
@@ -31,7 +34,7 @@ export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): 
     (each): each is SentCertificate => each?.x509.ca === true && validityError(each.x509, now) === undefined,
   )
   if (!chainsTo(parseCertificates(clientCa), leaf, intermediates)) return UNTRUSTED_CODE
-  if (!leaf.isVersion3) warnUnverified(leaf.x509, 'has X.509 version 1', 'Reissue it as version 3')
+  if (!leaf.isVersion3) warnUnverified(leaf.x509, 'has X.509 version 1')
   return undefined
 }
 
@@ -70,14 +73,15 @@ function chainsTo(trusted: X509Certificate[], leaf: SentCertificate, intermediat
 }
 
 function isSignedBy({ x509, content, signature }: SentCertificate, issuer: X509Certificate): boolean {
-  if (x509.issuer !== issuer.subject) return false
-  const key = publicKeyOf(issuer)
+  // An empty subject is undefined.
+  if ((x509.issuer || '') !== (issuer.subject || '')) return false
+  const key = usableKeyOf(issuer)
   if (key === undefined) {
-    warnUnverified(issuer, 'has a key that Deno cannot load', 'Use an EC key, or RSA with at most 4,096 bits')
+    warnUnverified(issuer, 'has a key that is too large for Deno')
     return true
   }
 
-  // Deno's `X509Certificate.verify()` fails for RSA-PSS and P-521, which its TLS client accepts.
+  // Deno's `X509Certificate.verify()` fails for RSA-PSS, which its TLS client accepts.
   const pss = { key, padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_DIGEST }
   const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : ['sha256', 'sha384', 'sha512']
   const schemes = key.asymmetricKeyType === 'rsa' ? [key, pss] : [key]
@@ -88,19 +92,21 @@ function isSignedBy({ x509, content, signature }: SentCertificate, issuer: X509C
   }
 }
 
-function publicKeyOf(certificate: X509Certificate): KeyObject | undefined {
+/** Deno cannot load an RSA key above 4,096 bits, or verify a P-521 signature that uses SHA-256. */
+function usableKeyOf(certificate: X509Certificate): KeyObject | undefined {
   try {
-    return certificate.publicKey
+    const key = certificate.publicKey
+    return /521/.test(key.asymmetricKeyDetails?.namedCurve ?? '') ? undefined : key
   } catch {
     return undefined
   }
 }
 
 /** For a limit of the user's own certificates. Refusing them would disconnect clusters that work on 1.0.0. */
-function warnUnverified({ subject }: X509Certificate, problem: string, advice: string): void {
+function warnUnverified({ subject = '' }: X509Certificate, problem: string): void {
   warnOnce(
     `the certificate ${JSON.stringify(subject)} ${problem}, so an attacker on the network could impersonate a peer ` +
-      `that this node dials on Deno. ${advice}. See docs/operate/tls.md#use-bun-or-deno`,
+      `that this node dials. Upgrade to Deno ${FIXED_DENO} or later. See docs/operate/tls.md#use-bun-or-deno`,
     'TSUNAGI_DENO_TLS',
   )
 }
