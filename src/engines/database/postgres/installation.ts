@@ -111,7 +111,7 @@ export async function openInstallation(
     if (!isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
       // The node can work without the newer objects, whether a missing privilege or an event trigger forbids them.
       await query(setupSql(schema)).catch((error: unknown) => {
-        if (missing.length > 0 || classifyError(error, 'other') !== 'refused') throw error
+        if (missing.length > 0 || classifyError(error, 'other') === 'busy') throw error
       })
       if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
       objects = objectsIn(await readCatalog(query), schema)

@@ -68,12 +68,12 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.7.0') })
   })
 
-  it('works without the newest functions if an event trigger forbids adding them', async () => {
+  it.for(['P0001', 'XX000', '25006'])('works without the newest functions if a trigger raises %s', async (code) => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
     await using admin = connect(db.adminUrl)
     await admin.unsafe(`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5;
-      create function forbid() returns event_trigger language plpgsql as $$ begin raise 'use a migration'; end $$;
+      create function forbid() returns event_trigger language plpgsql as $$ begin raise sqlstate '${code}'; end $$;
       create event trigger guard on ddl_command_start execute function forbid()`)
 
     expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
