@@ -116,12 +116,12 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * @deprecated In applications and adapters, use {@link logger}, {@link clock} and the node's events.
    */
   get serviceHost(): NodeInternals {
-    return this.services.internals
+    return this.services.host
   }
 
   /** @deprecated The former name of {@link serviceHost}. */
   get discovery(): NodeInternals {
-    return this.services.internals
+    return this.services.host
   }
 
   /** The node's cookie, which other nodes need to connect to it. Secret. */
@@ -402,7 +402,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    */
   unreadyReason(options: ReadinessOptions = {}): string | undefined {
     const isLeaving = this.#leaving !== undefined || this.closed
-    return unreadyReason(this.services.internals, { isLeaving, connected: this.nodes().length }, options)
+    return unreadyReason(this.services.host, { isLeaving, connected: this.nodes().length }, options)
   }
 
   /**
@@ -444,7 +444,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
-    const { shutdown } = this.services.internals
+    const { shutdown } = this.services.host
     shutdown.interrupt()
     this.#closed ??= this.core.close(shutdown)
     return this.#closed
@@ -461,7 +461,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   #leave(deadlineMs: number | undefined): Promise<void> {
     if (this.closed) return this.close()
 
-    const { internals, mesh, pg } = this.services
+    const { host: internals, mesh, pg } = this.services
     const { shutdown } = internals
     shutdown.during(
       'flush',

@@ -142,7 +142,7 @@ export abstract class NodeCalls extends NodeProcesses {
     options?: ModuleProxyOptions<Api> & ProviderOption,
   ): Remote<Api>
   proxy(first: string | NodeSelector, second?: string | object, options?: object): object {
-    if (typeof first === 'object') return this.services.internals.selectors.proxy(first, second as string, options)
+    if (typeof first === 'object') return this.services.host.selectors.proxy(first, second as string, options)
     if (typeof second !== 'string') return this.services.modules.proxy(first, second)
     const toPlain = (arg: Term): Term => withPlainInstances(arg, this.core.options.types) as Term
     return createNodeProxy(

@@ -30,7 +30,7 @@ export class NodeServices {
   readonly mesh: Mesh
   readonly pg: PgScopeRegistry
   readonly modules: ModuleDirectory
-  readonly internals: NodeInternals
+  readonly host: NodeInternals
   readonly global: Global
 
   constructor(core: NodeCore) {
@@ -64,7 +64,7 @@ export class NodeServices {
     this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, this.mesh.groups, typos)
     const selectors = new SelectorCalls(core, balancer, this.rpc, typos)
 
-    this.internals = core.add(new NodeInternals(core, this.mesh, calls, selectors))
+    this.host = core.add(new NodeInternals(core, this.mesh, calls, selectors))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)
   }
 }

@@ -37,7 +37,7 @@ export function announceCleanExit(node: ObservedNode, core: NodeCore, services: 
 
   if (announcers.size === 0) process.on('exit', onExit)
   announcers.add(announce)
-  services.internals.closeFirst(() => {
+  services.host.closeFirst(() => {
     announcers.delete(announce)
     if (announcers.size === 0) process.off('exit', onExit)
   })
