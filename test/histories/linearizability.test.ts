@@ -56,6 +56,17 @@ test.for(['write', 'append'] as const)('many indeterminate %ss do not make the s
   expect(checkLinearizability([...history, op(READ, 60, 61, 'other')], 100).kind).toBe('illegal')
 })
 
+test('many writes that a rewind may have undone do not make a legal history inconclusive', () => {
+  const undone = Array.from({ length: 50 }, (_, index) => ({
+    ...op({ f: 'write', value: `${index}` }, 2),
+    isUndone: true,
+  }))
+  const history = [op(WRITE, 0, 3), op({ f: 'capture' }, 0, 3), op({ f: 'rewind' }, 4, 5), op(READ, 6, 7)]
+  const reversed = [history[1], history[0], ...history.slice(2)] as Operation[]
+  for (const some of [history, reversed])
+    expect(checkLinearizability([...some, ...undone], 20).kind).toBe('linearizable')
+})
+
 test('the checker agrees with an exhaustive search on random histories', () => {
   const random = new Random(seed)
   const kinds = new Set<string>()

@@ -28,6 +28,16 @@ interface Prefix {
 const MAX_STEPS = 200_000
 
 /**
+ * A slow rewind overlaps dozens of writes, each of which may have been undone. They only allow more orders, and make the
+ * search much larger, so an order without them is looked for first.
+ */
+export function checkLinearizability(history: readonly Operation[], maxSteps = MAX_STEPS): Verdict {
+  const required = history.filter(({ isUndone }) => !isUndone)
+  const verdict = search(required, maxSteps)
+  return verdict.kind === 'linearizable' || required.length === history.length ? verdict : search(history, maxSteps)
+}
+
+/**
  * Searches depth-first for an order of a key's operations that respects both real time and the model (Wing and Gong's
  * algorithm, with memoization). Linearizability is compositional, so keys can be checked separately.
  *
@@ -35,7 +45,7 @@ const MAX_STEPS = 200_000
  * Of several with the same effect, only the earliest unused one is tried. And a prefix is skipped if another one
  * reached the same point with a subset of its indeterminate operations, because leaving one unused rules nothing out.
  */
-export function checkLinearizability(history: readonly Operation[], maxSteps = MAX_STEPS): Verdict {
+function search(history: readonly Operation[], maxSteps: number): Verdict {
   const sorted = history.toSorted((a, b) => a.invokedAt - b.invokedAt)
   const completed = withBits(sorted.filter((operation): operation is Completed => operation.outcome !== undefined))
   const indeterminate = withBits(sorted.filter((operation) => operation.outcome === undefined))
