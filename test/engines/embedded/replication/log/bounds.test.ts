@@ -2,6 +2,7 @@ import { expect, it } from 'vitest'
 import { VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
+import { OPTIONS } from '../driver.ts'
 
 const SESSIONS = 10_000
 
@@ -32,4 +33,33 @@ it('a version vector keeps the latest 4,096 terms', () => {
   const epochs = vector.copy().map(({ epoch }) => epoch)
   expect(epochs).toHaveLength(VersionVector.LIMIT)
   expect(Math.min(...epochs)).toBe(11)
+})
+
+it('a full version vector drops its oldest term, whatever the order in which it learned them', () => {
+  const vector = new VersionVector()
+  for (let epoch = VersionVector.LIMIT + 1; epoch >= 1; epoch--) vector.add({ epoch, loader: 'a' }, 1)
+  expect([1, 2, VersionVector.LIMIT + 1].map((epoch) => vector.covers(new Version(epoch, 'a', 1)))).toEqual([
+    false,
+    true,
+    true,
+  ])
+})
+
+it('a session keeps the outcomes of only its latest 256 resent requests below its floor', () => {
+  const table = Table.detached(OPTIONS.reader, undefined)
+  const apply = (request: number, floor: number) =>
+    table.apply({
+      version: new Version(1, 'a', request),
+      at: 0,
+      client: 'c',
+      request,
+      floor,
+      operation: { kind: 'none' },
+    })
+  for (let request = 1; request <= 300; request++) apply(request, 1)
+  const remembered = () => table.sessions()[0]?.outcomes.map(([request]) => request)
+  expect(remembered()).toHaveLength(300)
+
+  apply(301, 301)
+  expect(remembered()).toEqual(Array.from({ length: 257 }, (_, i) => 45 + i))
 })

@@ -2,14 +2,18 @@ import { expect, it } from 'vitest'
 import type { ReplicaAction } from '../../../../../src/engines/embedded/replication/log/actions.ts'
 import {
   type ComparisonContext,
+  type Differences,
   FollowerComparison,
   LeaderComparison,
 } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { CompareStep } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import type { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { OPTIONS } from '../driver.ts'
 import { at, put, term } from '../peer-messages.ts'
+
+const PEER = { peer: 'b', joinId: 0, isForMerge: false, isEmpty: false }
 
 /** A node whose table has the keys `k1` to `k5`, which this client has written. */
 function createNode(client = 'c') {
@@ -29,16 +33,19 @@ function createNode(client = 'c') {
   return { context, apply, steps, actions }
 }
 
-function start(a = createNode(), b = createNode(), hasDiverged = false) {
-  const other = { peer: 'b', joinId: 0, isForMerge: false, isEmpty: false }
+const keysOf = (result: LeaderComparison['result']) => [...(result as Differences).keys()].sort()
+
+function start(a = createNode(), b = createNode(), hasDiverged = false, isForMerge = false) {
+  const other = { ...PEER, isForMerge }
   const leader = LeaderComparison.start(a.context, 1, other) as LeaderComparison
   const first = a.steps.shift() as Extract<CompareStep, { kind: 'start' }>
   const follower = new FollowerComparison(b.context, 'a', 1, first, hasDiverged)
-  const run = (): void => {
+  /** @param tamper changes each step on its way */
+  const run = (tamper = (step: CompareStep) => step): void => {
     for (let turn = 0; turn < 50; turn++) {
-      for (const step of b.steps.splice(0)) leader.receive(step)
+      for (const step of b.steps.splice(0)) leader.receive(tamper(step))
       leader.advance()
-      for (const step of a.steps.splice(0)) follower.receive(step)
+      for (const step of a.steps.splice(0)) follower.receive(tamper(step))
       follower.advance()
     }
   }
@@ -83,3 +90,137 @@ it('a slow comparison exchanges one keepalive per heartbeat, which does not dist
   run()
   expect(leader.result).toEqual(new Map())
 })
+
+it('a small table is not compared, and neither is one with an empty peer', () => {
+  const { context, steps, actions } = createNode()
+  context.options.minComparedBytes = context.table.bytes + 1
+  expect(LeaderComparison.start(context, 1, PEER)).toBeUndefined()
+
+  context.options.minComparedBytes--
+  expect(LeaderComparison.start(context, 1, { ...PEER, isEmpty: true })?.result).toBe('empty')
+  expect([steps, actions]).toMatchObject([[], [{ kind: 'full-transfer', peer: 'b', reason: 'empty' }]])
+})
+
+it('a follower whose table has become empty asks for a full transfer', () => {
+  const b = createNode()
+  for (const { key } of b.context.table.values()) b.apply(put(key, { bytes: undefined }))
+  const { leader, run } = start(createNode(), b)
+  run()
+  expect(leader.result).toBe('empty')
+})
+
+it('each side learns what the other lacks, over several turns, and the result is final', () => {
+  const [a, b] = [createNode(), createNode()]
+  for (const { context } of [a, b]) Object.assign(context.options, { mergeBatchSize: 2 })
+  for (const operation of [put('k1'), put('k2', { bytes: undefined }), put('new')]) a.apply(operation)
+  const { leader, follower, run } = start(a, b)
+  run()
+
+  a.context.now = OPTIONS.heartbeat
+  for (let i = 0; i < 3; i++) leader.receive({ kind: 'selected', checksum: 0 })
+  leader.receive({ kind: 'abandon', reason: 'interrupted' })
+  leader.advance()
+  expect([keysOf(leader.result), keysOf(follower.differences)]).toEqual([
+    ['k1', 'new'],
+    ['k1', 'k2'],
+  ])
+  expect([a.steps, a.actions]).toEqual([[], []])
+})
+
+it('a side is busy while it has entries to scan, but not while it waits for the other side', () => {
+  const a = createNode()
+  Object.assign(a.context.options, { mergeBatchSize: 2 })
+  const { b, leader } = start(a)
+  expect(leader.busy).toBe(false)
+  leader.receive(b.steps[0] as CompareStep)
+  const turns = Array.from({ length: 3 }, () => {
+    leader.advance()
+    return leader.busy
+  })
+  expect(turns).toEqual([true, true, false])
+})
+
+it('a sketch that was too small is requested again, larger', () => {
+  const [a, b] = [createNode(), createNode()]
+  // Both sides lose as many keys, so their counts give no hint of the differences.
+  for (const node of [a, b]) for (let key = 0; key < 400; key++) node.apply(put(`n${key}`))
+  for (let key = 0; key < 400; key++) (key % 2 ? a : b).apply(put(`n${key}`, { bytes: undefined }))
+  const { leader, follower, run } = start(a, b)
+  run()
+  expect([keysOf(leader.result).length, keysOf(follower.differences).length]).toEqual([200, 200])
+})
+
+it('large differences are sent as a whole table, unless they are for a merge', () => {
+  const large = put('large', { bytes: new Uint8Array(2 ** 20) })
+  const results = [false, true].flatMap((isForMerge) =>
+    [false, true].map((wasDeleted) => {
+      const [a, b] = [createNode(), createNode()]
+      a.apply(large)
+      if (wasDeleted) for (const operation of [large, put('large', { bytes: undefined })]) b.apply(operation)
+      const { leader, run } = start(a, b, false, isForMerge)
+      run()
+      return leader.result === 'different' ? 'full' : keysOf(leader.result).join()
+    }),
+  )
+  expect(results).toEqual(['full', 'full', 'large', 'large'])
+})
+
+it('a merge expects sessions that the leader lacks', () => {
+  const { leader, run } = start(createNode(), createNode('stranger'), false, true)
+  run()
+  expect(leader.result).toEqual(new Map())
+})
+
+it.each<[string, CompareStep, string]>([
+  ['a count that is far off', { kind: 'counted', seen: 200_000, unseen: 0 }, 'different'],
+  ['a sketch of the wrong size', { kind: 'sketch', words: new Int32Array(9) }, 'interrupted'],
+  ['a wrong checksum', { kind: 'selected', checksum: 0 }, 'checksum'],
+])('both sides fall back to a full transfer after %s', (_name, replacement, reason) => {
+  const { leader, follower, run } = start()
+  run((step) => (step.kind === replacement.kind ? replacement : step))
+  expect([leader.result, follower.result]).toEqual([reason, reason])
+})
+
+it('the leader gives up on sketches that stay unreadable when they are much larger than both tables', () => {
+  const { leader, run } = start()
+  const capacities: number[] = []
+  run((step) => {
+    if (step.kind === 'sketch-request') capacities.push(step.capacity)
+    if (step.kind === 'sketch') step.words.fill(1)
+    return step
+  })
+  expect([leader.result, capacities]).toEqual(['different', [16, 64]])
+})
+
+it('a peer cannot queue more steps than the protocol has', () => {
+  const { leader } = start()
+  for (let i = 0; i < 3; i++) leader.receive({ kind: 'counted', seen: 0, unseen: 0 })
+  expect(leader.result).toBe('interrupted')
+})
+
+it('a follower builds no sketch that is larger than any leader would ask for', () => {
+  const { b, follower } = start()
+  follower.receive({ kind: 'sketch-request', capacity: 200_001 })
+  follower.advance()
+  expect(b.steps.map(({ kind }) => kind)).toEqual(['accept', 'counted', 'abandon'])
+})
+
+it.each([
+  ['the leader has new entries', 'a', '2a:1', 'counted'],
+  ['the follower has new entries', 'b', '2b:1', 'accept'],
+] as const)(
+  'more than 100,000 differences end a comparison before any sketch, if %s',
+  (_name, side, text, lastStep) => {
+    const nodes = { a: createNode(), b: createNode() }
+    const version = at(text)
+    nodes[side].context.table.values = () =>
+      Array.from({ length: 100_001 }, (_, i) => ({ key: `${i}`, size: 1, version }) as StoredEntry)
+    const { leader, run } = start(nodes.a, nodes.b)
+    const kinds: string[] = []
+    run((step) => {
+      kinds.push(step.kind)
+      return step
+    })
+    expect([leader.result, ...kinds.slice(-2)]).toEqual(['different', lastStep, 'abandon'])
+  },
+)

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import {
+  addsData,
   DISK_FAULT_QUOTA,
   quotaRefusal,
   storedSize,
@@ -7,6 +8,7 @@ import {
 import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
+import { statePrefix } from '../../../../../src/store/engine/service-keys.ts'
 
 const STORED_BYTES = 5000
 /** Its only key is `old`, with a value of 100 bytes. */
@@ -34,4 +36,36 @@ it.each([
 ])('%s, when the quota is used up, is zero, or belongs to a failed disk', (_, operation, usedUp, zero) => {
   const refusals = [STORED_BYTES, 0, DISK_FAULT_QUOTA].map((quota) => refusal(operation, quota))
   expect(refusals).toEqual([usedUp, zero, 'ERR_STORE_DISK'])
+})
+
+function batch(...operations: Operation[]): Operation {
+  return { kind: 'write', writes: operations.flatMap((it) => (it.kind === 'write' ? it.writes : [])) }
+}
+
+it.each([
+  ['a deletion of a missing key', write('missing'), undefined],
+  ["a service's write", write(`${statePrefix('queue')}job`, 1000), undefined],
+  ['a deletion with a smaller write', batch(write('old'), write('new', 10)), undefined],
+  ['a deletion with a larger write', batch(write('old'), write('new', 101)), 'ERR_STORE_DISK'],
+  ['an overwrite with a deletion that frees nothing', batch(write('missing'), write('old', 10)), 'ERR_STORE_DISK'],
+])('%s, when the quota is zero', (_, operation, code) => {
+  expect(refusal(operation, 0)).toBe(code)
+})
+
+it("an increment adds data only if its key is new, and neither an expiry nor a service's write ever does", () => {
+  const increment = (key: string) => ({ kind: 'increment', key, by: 1, ttl: undefined, stale: 0 }) as const
+  const expiry = { kind: 'expire', expired: [] } as const
+  const operations = [increment('new'), increment('old'), expiry, write(`${statePrefix('queue')}job`, 1000)]
+  expect(operations.map((operation) => addsData(operation, table, undefined))).toEqual([true, false, false, false])
+  expect(storedSize({ operation: increment('new') })).toBeGreaterThan(0)
+})
+
+it.each([
+  ['a new key, with room for it', write('new', 97), { maxEntries: 2, maxBytes: 203 }, true],
+  ['a new key, at maxEntries', write('new', 97), { maxEntries: 1, maxBytes: 203 }, false],
+  ['a new key, beyond maxBytes', write('new', 98), { maxEntries: 2, maxBytes: 203 }, false],
+  ['a larger value, at maxEntries', write('old', 101), { maxEntries: 1, maxBytes: 203 }, true],
+])('a cache grows only if it evicts nothing in return: %s', (_, operation, limits, grows) => {
+  const sized = { ...table, size: 1, bytes: 103 } as Table
+  expect(addsData(operation, sized, { ...limits, isExempt: () => false })).toBe(grows)
 })

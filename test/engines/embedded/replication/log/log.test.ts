@@ -39,3 +39,11 @@ it("a version vector covers a term's entries up to the last one that it has seen
 
   expect([at(1), at(2), at(3), at(1, 'b')].map((it) => vector.covers(it))).toEqual([true, true, false, false])
 })
+
+it('a cleared version vector records its latest term again', () => {
+  const vector = VersionVector.of([at(5)])
+  vector.clear()
+  vector.addAll([at(2)])
+
+  expect([at(2), at(3)].map((it) => vector.covers(it))).toEqual([true, false])
+})

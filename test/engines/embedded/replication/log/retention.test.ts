@@ -1,5 +1,14 @@
-import { expect, it } from 'vitest'
-import { Log, sizeOf } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { describe, expect, it } from 'vitest'
+import {
+  Log,
+  type LogEntry,
+  type MergeOperation,
+  type Operation,
+  retentionBounds,
+  sizeOf,
+} from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { OPTIONS } from '../driver.ts'
 import { at, entries, put } from '../peer-messages.ts'
 
 const operation = put('k', { bytes: new Uint8Array(1000) })
@@ -45,4 +54,83 @@ it('after a snapshot, a log returns nothing of its earlier history', () => {
   expect(log.bytes).toBe(0)
   for (const entry of entries('2b:3')) log.append(entry)
   expect([log.after(2, 1 << 20), log.last]).toEqual([entries('2b:3'), at('2b:3')])
+})
+
+it("reconnecting nodes are kept an eighth of the table's size, between a minimum and the log's bounds", () => {
+  const max = { entries: 100_000, bytes: 100 << 20 }
+  const tables = [0, 80, 8000].map((scale) => ({ size: scale * 1000, bytes: scale * 2 ** 20 }))
+  expect(tables.map((table) => retentionBounds(table, max))).toEqual([
+    { entries: 4096, bytes: 4 << 20 },
+    { entries: 10_000, bytes: 10 << 20 },
+    max,
+  ])
+})
+
+it("an operation's size includes all of its keys and values", () => {
+  const [key, bytes, version] = ['k'.repeat(1000), new Uint8Array(1000), at('1a:1')]
+  const merge = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] } as const
+  const operations: Operation[] = [
+    { kind: 'expire', expired: [{ key, version }] },
+    { ...merge, writes: [{ key, bytes, staleAt: undefined, expiresAt: undefined, origin: version }] },
+    { ...merge, discarded: [{ key, bytes, version }] },
+  ]
+  expect(operations.map((operation) => Math.floor(sizeOf({ operation }) / 1000))).toEqual([1, 2, 2])
+})
+
+describe('an applied entry', () => {
+  /** A value inside a much larger message. */
+  const slice = (fill: number) => new Uint8Array(100_000).fill(fill).subarray(0, 5000)
+
+  function setUp() {
+    const [log, table] = [new Log(), Table.detached(OPTIONS.reader, undefined)]
+    const apply = (operation: Operation) => {
+      const entry = { ...(entries(`1a:${log.last.sequence + 1}`)[0] as LogEntry), operation }
+      log.append(entry)
+      table.apply(entry)
+    }
+    const share = () => log.share(log.last.sequence, (key) => table.read(key))
+    const bytesAt = (index: number) => (log.entry(index) as { operation: MergeOperation }).operation.writes[0]?.bytes
+    return { log, table, apply, share, bytesAt }
+  }
+
+  it('shares its value with the table, or has its own copy if the table has moved on', () => {
+    const { log, table, apply, share, bytesAt } = setUp()
+    for (const bytes of [slice(1), undefined, slice(3)]) apply(put('k', { bytes }))
+    share()
+    expect([bytesAt(1)?.[0], bytesAt(1)?.buffer.byteLength, bytesAt(2)]).toEqual([1, 5000, undefined])
+    expect(bytesAt(3)).toBe(table.read('k')?.bytes)
+    expect(log.bytesAfter(0)).toBe(log.bytes)
+  })
+
+  it('keeps its value if the table has already dropped it', () => {
+    const { table, apply, share, bytesAt } = setUp()
+    apply(put('k', { bytes: slice(1) }))
+    table.read('k')?.dropBytes()
+    share()
+    expect(bytesAt(1)?.length).toBe(5000)
+  })
+
+  it('of a merge does not keep its message in memory', () => {
+    const { apply, share, bytesAt } = setUp()
+    const writes = [{ key: 'k', bytes: slice(1), staleAt: undefined, expiresAt: undefined, origin: at('1b:1') }]
+    apply({ kind: 'merge', writes, discarded: [], vector: [], sessions: [] })
+    share()
+    expect(bytesAt(1)?.buffer.byteLength).toBe(5000)
+  })
+
+  it.each<[string, (log: Log) => void]>([
+    ['a truncation', (log) => log.truncate(0)],
+    ['a snapshot', (log) => log.reset(at('1a:0'))],
+  ])('is visited once, and so is its replacement after %s', (_name, rewind) => {
+    const { log, apply } = setUp()
+    const visited: string[] = []
+    const share = () => log.share(1, (key) => void visited.push(key))
+    apply(put('first'))
+    share()
+    share()
+    rewind(log)
+    apply(put('second'))
+    share()
+    expect(visited).toEqual(['first', 'second'])
+  })
 })

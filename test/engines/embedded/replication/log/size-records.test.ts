@@ -1,7 +1,14 @@
 import { expect, it } from 'vitest'
-import { VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import { RollCall, sideSize, sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
+import { type MergeOperation, VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import {
+  isSizeKey,
+  RollCall,
+  sideSize,
+  sizeRecord,
+} from '../../../../../src/engines/embedded/replication/log/side-size.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
+import { statePrefix } from '../../../../../src/store/engine/service-keys.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
 
 const at = (sequence: number) => new Version(1, 'a', sequence)
@@ -28,4 +35,20 @@ it("a side's size is its largest record of a write that the other side lacks", (
   const sizeAgainst = (seen: number) => sideSize((key) => table.read(key)?.origin, VersionVector.of([at(seen)]))?.nodes
 
   expect([0, 2, 4, 6].map(sizeAgainst)).toEqual([5, 3, 2, undefined])
+})
+
+it('other internal keys are not size records, so they count as data', () => {
+  const { writes } = sizeRecord({ nodes: 2, stored: at(1) }) as MergeOperation
+  const keys = [writes[0]?.key as string, `${statePrefix('queue')}job`, `${ROLE_PREFIX}lock`]
+  expect(keys.map(isSizeKey)).toEqual([true, false, false])
+})
+
+it('a peer with data never becomes a newcomer, and a side without newcomers needs no recount', () => {
+  const rollCall = new RollCall()
+  const peers = ['b', 'c', 'd', 'e']
+  rollCall.takeAttendance(peers, (peer) => peer === 'b')
+  rollCall.peerListReceived('b', ['c'], 0)
+
+  expect([rollCall.isNewcomer('b'), rollCall.admit('b', 0)]).toEqual([false, false])
+  expect(rollCall.takeAttendance(peers, () => true)).toBe(false)
 })

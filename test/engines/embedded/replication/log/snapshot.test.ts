@@ -128,3 +128,40 @@ it('a snapshot is read in bounded parts, and has each value once, as it was when
   write('c', 'again')
   expect(read(9, 1000)).toEqual(['d=old', 'e=old'])
 })
+
+it('a closed snapshot is done, and its table stops preserving values for it', () => {
+  const subject = new Subject()
+  const [closed, narrowed] = [subject.table.snapshot(), subject.table.snapshot()]
+  closed.close()
+  narrowed.narrow(new Map())
+  subject.write('a', '1')
+  for (const taken of [closed, narrowed]) expect([taken.done, taken.hasChanged('a')]).toEqual([true, false])
+})
+
+it('a snapshot repeats no key that is overwritten, and ends at no key that was added and deleted', () => {
+  const subject = new Subject()
+  for (const key of ['a', 'b']) subject.write(key, 'old')
+  const taken = subject.table.snapshot()
+  taken.next(1, 100)
+  for (const text of ['1', '2']) subject.write('a', text)
+  for (const text of ['1', undefined]) subject.write('added', text)
+  subject.write('b', undefined)
+  expect(taken.next(9, 100).map(({ key }) => key)).toEqual(['b'])
+})
+
+it.each(['install', 'patch'] as const)('a snapshot that is open during %s keeps its values', (method) => {
+  const subject = new Subject()
+  for (const key of ['a', 'b']) subject.write(key, 'old')
+  const taken = subject.table.snapshot()
+  if (method === 'install') subject.table.install(state({ a: 'new', c: 'new' }))
+  else subject.table.patch(state({ a: 'new', c: 'new' }), new Map(subject.table.entries()))
+  subject.write('c', 'newer')
+  subject.write('c', undefined)
+  subject.write('a', undefined)
+  expect(
+    taken
+      .next(9, 100)
+      .map(({ key, value }) => `${key}=${value}`)
+      .sort(),
+  ).toEqual(['a=old', 'b=old'])
+})

@@ -1,0 +1,129 @@
+import { expect, it, vi } from 'vitest'
+import { NO_VERSION, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import {
+  Table,
+  type TableChange,
+  type TableConflict,
+} from '../../../../../src/engines/embedded/replication/log/table.ts'
+import { OPTIONS } from '../driver.ts'
+import { at, put } from '../peer-messages.ts'
+
+function setUp() {
+  const changes: TableChange[] = []
+  const conflicts: TableConflict[] = []
+  /** The keys that each replacement of the table has reported. Undefined marks a point to yield to the event loop. */
+  const replaced: (string | undefined)[][] = []
+  const table = new Table(OPTIONS.reader, {
+    change: (change) => changes.push(change),
+    replaced: (all) => replaced.push(Array.from({ [Symbol.iterator]: () => all }, (change) => change?.key)),
+    conflict: (conflict) => conflicts.push(conflict),
+  })
+  const apply = (operation: Operation) =>
+    table.apply({
+      version: at(`1a:${table.lastApplied.sequence + 1}`),
+      at: 0,
+      client: '',
+      request: 0,
+      floor: 0,
+      operation,
+    })
+  return { table, apply, changes, conflicts, replaced }
+}
+
+const MERGE = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] } as const
+
+it('a put and a deletion are changes, unless the deleted key is missing', () => {
+  const { apply, changes } = setUp()
+  const deletion = put('k', { bytes: undefined })
+  expect([put('k'), deletion, deletion].map((operation) => apply(operation)?.changed)).toEqual([
+    [true],
+    [true],
+    [false],
+  ])
+  expect(changes.map(({ cause }) => cause)).toEqual(['put', 'delete'])
+})
+
+it('a merge reports each discarded value or deletion, with the value that was kept', () => {
+  const { table, apply, conflicts } = setUp()
+  apply(put('k'))
+  const lost = { key: 'k', version: at('1b:7') }
+  apply({
+    ...MERGE,
+    discarded: [
+      { ...lost, bytes: Buffer.of(1) },
+      { ...lost, bytes: undefined },
+    ],
+  })
+  expect(conflicts.map(({ discarded }) => discarded?.version)).toEqual([lost.version, undefined])
+  for (const { kept } of conflicts) expect(kept).toBe(table.read('k'))
+})
+
+it('a snapshot and its differences report only the keys that have changed, whereas an announcement has all', () => {
+  const [source, installing, patching] = [setUp(), setUp(), setUp()]
+  for (const { apply } of [source, installing, patching]) for (const key of ['same', 'changed']) apply(put(key))
+  source.apply(put('changed'))
+  const copy = () => ({ ...source.table.state(), entries: new Map(source.table.entries()) })
+
+  installing.table.install(copy())
+  patching.table.patch(copy(), new Map())
+  source.table.announce('a')
+  expect([installing, patching, source].map(({ replaced }) => replaced.flat().filter(Boolean))).toEqual([
+    ['changed'],
+    ['changed'],
+    ['same', 'changed'],
+  ])
+})
+
+it('the search for the changes of a snapshot can pause every 256 keys, even if nothing differs', () => {
+  const { table, apply, replaced } = setUp()
+  for (let key = 0; key < 600; key++) apply(put(`k${key}`))
+  table.install(table.state())
+  // It passes over the new entries, and then over the old ones.
+  expect(replaced).toEqual([new Array(3 + 2).fill(undefined)])
+})
+
+it("a table's stored size counts keys in bytes and merged values' origins, and returns to zero", () => {
+  const { table, apply } = setUp()
+  const [key, bytes] = ['繋'.repeat(100), new Uint8Array(1000)]
+  const merged = { ...MERGE, writes: [{ key, bytes, staleAt: undefined, expiresAt: undefined, origin: at('1b:1') }] }
+  const sizes = [put(key, { bytes }), merged, put(key, { bytes }), put(key, { bytes: undefined })].map((operation) => {
+    apply(operation)
+    return table.storedBytes
+  })
+  const recordBytes = 24 + 300
+  expect(sizes).toEqual([1000 + recordBytes, 1000 + 2 * recordBytes, 1000 + recordBytes, 0])
+})
+
+it('an overwritten key still counts as recently read', () => {
+  const { table, apply } = setUp()
+  apply(put('k'))
+  expect(table.read('k')?.value).toBe(1)
+  apply(put('k'))
+  expect(table.read('k')?.forgetValue(0)).toBe(false)
+})
+
+it.each([
+  ['refused here and applied there', [true, false], false],
+  ['applied here and refused there', [false, true], false],
+  ['refused on both sides', [true, true], true],
+])('a merge remembers a finished request that was %s', (_name, refusals, isRefused) => {
+  const { table, apply } = setUp()
+  for (const isRefusal of refusals) {
+    const outcome = {
+      version: NO_VERSION,
+      changed: [],
+      refused: isRefusal ? { key: 'k', current: undefined } : undefined,
+    }
+    apply({ ...MERGE, sessions: [{ client: 'c', floor: 2, outcomes: [[1, outcome]] }] })
+  }
+  expect(table.sessions()[0]?.outcomes.map(([, { refused }]) => refused !== undefined)).toEqual([isRefused])
+})
+
+it('the snapshot from which changes are reported is closed afterwards', () => {
+  const { table } = setUp()
+  const taken = table.snapshot()
+  const close = vi.spyOn(taken, 'close')
+  table.snapshot = () => taken
+  table.announce('a')
+  expect(close).toHaveBeenCalledOnce()
+})
