@@ -1,15 +1,20 @@
 import { expect, it } from 'vitest'
 import type { ReplicaAction } from '../../../../../src/engines/embedded/replication/log/actions.ts'
-import { type Operation, sizeOf } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { ephemeralLifetime, type Operation, sizeOf } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { Request } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import {
   ClientRequests,
   RequestBacklog,
 } from '../../../../../src/engines/embedded/replication/replica/client-requests.ts'
-import { HeldRequests } from '../../../../../src/engines/embedded/replication/replica/held-requests.ts'
+import {
+  HeldRequests,
+  isConditional,
+  isLagExempt,
+} from '../../../../../src/engines/embedded/replication/replica/held-requests.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
 import type { Random } from '../../../../support/random.ts'
 import { randomRuns, sum } from '../../../../support/random-runs.ts'
+import { put } from '../peer-messages.ts'
 
 const LIMITS = { requests: 8, requestBytes: 4000, leases: 10 }
 const version = new Version(1, 'a', 1)
@@ -151,4 +156,91 @@ it.each([3, 20])("a write waits for the snapshot's index %i, not for its own ind
   expect(reported).toEqual([])
   requests.settle(() => index, version)
   expect(reported).toEqual(['settled'])
+})
+
+const LEASE = { kind: 'lease-request', request: 1, key: 'k', hold: 1, newerThan: undefined, wait: true } as const
+const OUTCOME = { version, changed: [true], refused: undefined }
+
+function setUp() {
+  const actions: ReplicaAction[] = []
+  const requests = new ClientRequests('a', LIMITS, (action) => actions.push(action))
+  const submit = (request: number, lease?: number) =>
+    requests.submit(request, { kind: 'write', writes: [] }, { durability: 'majority', lease })
+  return { requests, actions, submit }
+}
+
+it.each([
+  ['ERR_LIMIT', 'ERR_NO_LOADER'],
+  ['ERR_LOCK_LOST', 'ERR_NO_LOADER'],
+  ['ERR_NO_QUORUM', 'ERR_NO_QUORUM'],
+  ['ERR_STORE_DISK', 'ERR_STORE_DISK'],
+  ['ERR_COMPUTE_TIMEOUT', 'ERR_COMPUTE_TIMEOUT'],
+] as const)('a resent write may have been applied, so its refusal with %s is reported as %s', (code, reported) => {
+  const { requests, actions, submit } = setUp()
+  submit(1)
+  expect(numbersOf(requests.takeWrites(false))).toEqual([1])
+  requests.leaderChanged()
+  requests.answered({ kind: 'refused', request: 1, code, message: '' })
+  expect(actions).toMatchObject([{ code: reported }])
+})
+
+it("a leader's own writes need no room in the window", () => {
+  const { requests, submit } = setUp()
+  for (let request = 1; request <= 20; request++) submit(request)
+  expect([numbersOf(requests.takeWrites(true)).length, requests.hasSent(20)]).toEqual([20, true])
+})
+
+it('a write that is applied again is acknowledged when its first copy is stored', () => {
+  const { requests, actions, submit } = setUp()
+  submit(1)
+  for (const index of [5, 9]) requests.decided(1, OUTCOME, index)
+  requests.settle(() => 5, version)
+  expect(actions).toMatchObject([{ kind: 'settled' }])
+})
+
+it('a merge casts doubt on a pending write only if that write took effect', () => {
+  const { requests, actions, submit } = setUp()
+  for (const request of [1, 2]) submit(request)
+  requests.doubtPending(() => true)
+  requests.decided(1, OUTCOME, 1)
+  requests.decided(2, { version, changed: [], refused: { key: 'k', current: undefined } }, 2)
+  requests.settle(() => 2, version)
+  expect(actions).toMatchObject([{ code: 'ERR_NO_LOADER' }, { kind: 'settled' }])
+})
+
+it.each<[string, (requests: ClientRequests) => void]>([
+  ['cancelled', (requests) => requests.endLease(1)],
+  ['refused', (requests) => requests.refuseAll({ code: 'ERR_NO_QUORUM', message: '' })],
+])('a lease request that is %s is neither sent nor answered later', (_name, end) => {
+  const { requests, actions } = setUp()
+  for (const isSent of [false, true]) {
+    requests.requestLease(LEASE)
+    if (isSent) {
+      expect([...requests.takeLeases()]).toEqual([LEASE])
+      requests.answered({ kind: 'lease-answer', request: 1, answer: { kind: 'value', version } })
+    }
+    expect(requests.isEmpty).toBe(false)
+    end(requests)
+    requests.settle(() => 1, version)
+    expect([[...requests.takeLeases()], actions.filter(({ kind }) => kind === 'lease')]).toEqual([[], []])
+  }
+})
+
+it('a lease that was not granted cannot be lost or used', () => {
+  const { requests, actions, submit } = setUp()
+  requests.requestLease(LEASE)
+  requests.answered({ kind: 'lease-answer', request: 1, answer: { kind: 'held' } })
+  requests.answered({ kind: 'lease-lost', request: 1 })
+  submit(2, 1)
+  expect([actions, requests.allSent]).toMatchObject([[{ kind: 'lease' }, { code: 'ERR_COMPUTE_TIMEOUT' }], true])
+})
+
+it.each<[string, Pick<Request, 'operation' | 'fence'>, boolean, boolean]>([
+  ['a plain write', { operation: put('k') }, false, false],
+  ['an increment', { operation: { kind: 'increment', key: 'k', by: 1, ttl: undefined, stale: 0 } }, true, false],
+  ['a fenced write', { operation: put('k'), fence: 1 }, true, true],
+  ['a write that expects a version', { operation: put('k', { expected: 'absent' }) }, true, true],
+  ['an ephemeral write', { operation: put('k', ephemeralLifetime(2 ** 52)) }, true, true],
+])('whether %s depends on earlier writes, and whether it is exempt from `lag`', (_name, request, ...expected) => {
+  expect([isConditional(request), isLagExempt(request)]).toEqual(expected)
 })

@@ -99,3 +99,51 @@ it('a failure from before a deletion is not passed on to the waiters', () => {
   table.end('a', 1, 'no such row', 0)
   expect(told()).toEqual(['a granted', 'b granted'])
 })
+
+it('when a value is applied, every waiter that accepts it is answered, even behind one that needs a newer value', () => {
+  const { table, key, ask, told } = setUp()
+  ask('a')
+  ask('b', { newerThan: at('1a:5') })
+  ask('c')
+  table.completed('a', 1, at('1a:5'))
+  key.version = at('1a:5')
+  table.applied('k', key.version, 0)
+  expect(told()).toEqual(['a granted', 'c value', 'b granted'])
+})
+
+it('when the computed value was refused, the next waiter computes it', () => {
+  const { table, ask, told } = setUp()
+  for (const node of ['a', 'b']) ask(node)
+  table.completed('a', 1, at('1a:5'))
+  table.screen('b', undefined, put('k', { bytes: undefined }))
+  table.applied('k', at('1a:5'), 0)
+  expect(told()).toEqual(['a granted', 'b granted'])
+})
+
+it('neither a waiter nor a stranger can complete a lease, and a request that has ended can be ended again', () => {
+  const { table, ask, told } = setUp()
+  for (const node of ['a', 'b']) ask(node)
+  for (const node of ['b', 'c']) table.completed(node, 1, at('1a:5'))
+  table.end('c', 1, 'failed', 0)
+  expect([told(), table.isHeld('a', 1, 'k')]).toEqual([['a granted'], true])
+})
+
+it.each([true, false])(
+  "a repeated request is ignored, and one beyond a node's limit is refused (open: %s)",
+  (isOpen) => {
+    const { table, ask, told } = setUp(isOpen)
+    ask('a', { key: 'k1' })
+    for (let request = 1; request <= 11; request++) ask('a', { request, key: `k${request}` })
+    table.open(0)
+    expect(told().sort()).toEqual([...new Array(10).fill('a granted'), 'a refused'])
+    table.end('a', 1, undefined, 0)
+    expect(told()).toEqual([])
+  },
+)
+
+it('an expiry does not void a computed value', () => {
+  const { table, ask } = setUp()
+  ask('a')
+  table.screen('b', undefined, { kind: 'expire', expired: [{ key: 'k', version: at('1a:1') }] })
+  expect(table.screen('a', 1, put('k'))).toEqual(put('k'))
+})

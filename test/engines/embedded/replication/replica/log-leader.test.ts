@@ -7,7 +7,7 @@ import type { Put } from '../../../../../src/store/engine/engine.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
 import { append, appended, at, entries, put } from '../peer-messages.ts'
-import { type DrivenVoter, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
+import { type DrivenVoter, hello, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
 const INCREMENT: Increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 }
 const LEASE: LeaseRequest = {
@@ -205,5 +205,102 @@ describe('a compute lease', () => {
     expect(a.receive('b', LEASE)).toEqual([])
     a.replica.endLease(1, undefined, a.now)
     expect(only('lease-answer', a.flush())).toMatchObject(granted)
+  })
+})
+
+describe('a leader refuses', () => {
+  it('a write to all members while one is missing, even its own', () => {
+    const a = startLeader()
+    a.disconnect('c')
+    a.submit(put('k'), { durability: 'all' })
+    expect([a.outcomes, a.replica.log.last.sequence]).toEqual([['1 ERR_NO_QUORUM'], 4])
+  })
+
+  it('the writes of a peer that exceed its limit while they are held', () => {
+    const a = startCandidate({ limits: { requests: 1, requestBytes: 1 << 20, leases: 1 } })
+    a.receive('b', vote('2a'))
+    const refusals = [1, 2].flatMap((request) => only('refused', a.receive('b', submit({ request }))))
+    expect(refusals).toMatchObject([{ request: 2, code: 'ERR_LIMIT' }])
+  })
+
+  it("none of its own writes because of the peers' limit, and none because it has many small uncommitted ones", () => {
+    const a = startLeader({ limits: { requests: 1, requestBytes: 1 << 20, leases: 1 } })
+    const operation = put('k')
+    for (let request = 1; request <= 1100; request++)
+      a.replica.requests.submit(request, operation, { durability: 'majority' })
+    a.flush()
+    expect([a.outcomes, a.replica.log.last.sequence]).toEqual([[], 1104])
+  })
+
+  it('writes once more than 1,000 uncommitted ones take more than 512 MiB', () => {
+    const a = startLeader()
+    const operation = put('k', { bytes: new Uint8Array(2 ** 20) })
+    for (let request = 1; request <= 1002; request++)
+      a.replica.requests.submit(request, operation, { durability: 'majority' })
+    a.flush()
+    expect(a.outcomes).toEqual(['1002 ERR_LIMIT'])
+  })
+})
+
+it.each([
+  ['gives a new key its lifetime', false, true, 1000],
+  ['gives its lifetime to a key without one', true, false, 1000],
+  ['leaves a key without a lifetime if it keeps the expiry', true, true, undefined],
+])('an increment %s', (_name, exists, keepsExpiry, ttl) => {
+  const a = startLeader()
+  if (exists) a.submit(put('n'))
+  a.submit({ ...INCREMENT, ttl: 1000, keepsExpiry })
+  commit(a)
+  expect(a.replica.read('n')?.expiresAt).toBe(ttl && a.now + ttl)
+})
+
+it('a new leader confirms no read until it has applied what its predecessors committed', () => {
+  const a = startCandidate()
+  a.receive('b', vote('2a'))
+  const read = () => a.replica.readIndexFor('b', { term: a.replica.leaderTerm })
+  expect(read()).toBeUndefined()
+  commit(a)
+  expect(read()).toEqual(at('2a:4'))
+})
+
+describe('with `lag`, a non-member', () => {
+  /** The member `a` leads, and `x` has caught up with it. */
+  function startWithReader(): DrivenVoter {
+    const a = startLeader({ lag: 5000 })
+    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', appended(4, a.now))
+    return a
+  }
+  const sentToReader = (sent: ReturnType<DrivenVoter['flush']>) =>
+    only('append', sent).flatMap(({ to, entries }) =>
+      to === 'x' ? entries.map(({ version }) => version.sequence) : [],
+    )
+
+  it('gets a plain write with the next heartbeat', () => {
+    const a = startWithReader()
+    expect([a.submit(put('k')), a.tick(1000)].map(sentToReader)).toEqual([[], [5]])
+  })
+
+  it('gets a computed value at once', () => {
+    const a = startWithReader()
+    a.receive('b', LEASE)
+    expect(sentToReader(a.receive('b', submit({ request: 2, lease: 1 })))).toEqual([5])
+  })
+
+  it('gets a value at once when it asks for that value', () => {
+    const a = startWithReader()
+    a.submit(put('k'))
+    commit(a)
+    expect(sentToReader(a.receive('x', { ...LEASE, key: 'other' }))).toEqual([])
+    expect(sentToReader(a.receive('x', { ...LEASE, request: 2 }))).toEqual([5])
+  })
+
+  it('gets the removal of an ephemeral value as soon as it is committed, but not that of an expired value', () => {
+    const a = startWithReader()
+    a.submit(put('short', { ttl: 100 }))
+    a.submit(put('owned', ephemeralLifetime(ownerId('a#1'))))
+    commit(a)
+    expect(sentToReader([...a.tick(100), ...commit(a)])).toEqual([])
+    expect(sentToReader([...a.submit(put('owned', { bytes: undefined })), ...commit(a)])).toEqual([7, 8])
   })
 })

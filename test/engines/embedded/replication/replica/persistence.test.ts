@@ -64,3 +64,38 @@ it('a fault voids the pending saves, and ends only with a rewrite that began aft
   confirm(6)
   expect(votes).toEqual(['first'])
 })
+
+it('a save reports progress only if it has new entries', () => {
+  const { persistence } = setUp()
+  persistence.saveMeta(() => {})
+  expect([2, 2, 3].map((id) => persistence.saved(id))).toEqual([true, false, false])
+  expect(persistence.savedIndex).toBe(10)
+})
+
+it('nothing is handed to a failed disk, not even a vote', () => {
+  const saves: unknown[] = []
+  const persistence = new Persistence(
+    true,
+    () => ({}) as ReplicaMeta,
+    (save) => saves.push(save),
+  )
+  persistence.fail('failed')
+  persistence.saveMeta(() => expect.unreachable())
+  persistence.replaced(takeSnapshot, [], 8)
+  expect([saves, persistence.hasSaved]).toEqual([[], false])
+  persistence.renew(takeSnapshot, [], 8)
+  expect([saves.length, persistence.hasSaved]).toEqual([1, true])
+})
+
+it('without a disk, everything counts as saved at once', () => {
+  const persistence = new Persistence(
+    false,
+    () => ({}) as ReplicaMeta,
+    () => expect.unreachable(),
+  )
+  const votes: string[] = []
+  persistence.saveMeta(() => votes.push('vote'))
+  expect([votes, [5, 5].map((last) => persistence.saveLog(last, () => []))]).toEqual([['vote'], [true, false]])
+  persistence.replaced(takeSnapshot, [], 8)
+  expect(persistence.savedIndex).toBe(8)
+})

@@ -1,9 +1,13 @@
 import { describe, expect, it } from 'vitest'
+import { ephemeralLifetime, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import {
   type LeaseRequest,
   type LeaseVerdict,
   MAX_TERM_JUMP,
 } from '../../../../../src/engines/embedded/replication/log/messages.ts'
+import { sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
+import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
+import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
 import { append, appended, at, entries, put, snapshot } from '../peer-messages.ts'
 import { type DrivenVoter, hello, startLeader, startVoter } from '../raft/driven-voter.ts'
@@ -189,4 +193,99 @@ describe('a lease request', () => {
     expect([reports(a), a.replica.requests.isEmpty]).toMatchObject([[{ kind: 'lease' }, { kind: 'lease-lost' }], true])
     expect(a.submit(put('k'), { lease: 1 })).toEqual([])
   })
+})
+
+describe('a replica reports', () => {
+  it('a peer with other options, and answers nothing', () => {
+    const a = startFollower()
+    expect(a.receive('x', { ...hello('x', ['x']), wantsReply: true })).toEqual([])
+    expect(a.actions.at(-1)).toMatchObject({
+      kind: 'incompatible',
+      peer: 'x',
+      reason: expect.stringContaining('members'),
+    })
+  })
+
+  it('each change of leader, with the leader that it lost and why', () => {
+    const a = startFollower()
+    a.disconnect('b')
+    a.receive('c', append('2c', '1b:3'))
+    const lost = { name: 'b', reason: 'disconnected' }
+    expect(a.actions.filter(({ kind }) => kind === 'leader')).toEqual([
+      { kind: 'leader', name: 'b', lost: undefined },
+      { kind: 'leader', name: undefined, lost },
+      { kind: 'leader', name: 'c', lost },
+    ])
+  })
+
+  it('only another node as its last leader', () => {
+    expect([startFollower(), startLeader()].map(({ replica }) => replica.lastLeader)).toEqual(['b', undefined])
+  })
+
+  it('the node from which a change came', () => {
+    const a = startFollower()
+    a.receive(
+      'c',
+      append('2c', '1b:3', { entries: entries('2c:4').map((it) => ({ ...it, operation: put('k') })), commitIndex: 4 }),
+    )
+    expect(a.actions).toContainEqual({ kind: 'change', change: expect.objectContaining({ key: 'k', source: 'c' }) })
+  })
+
+  it('why its disk does not work, until the last fault is over', () => {
+    const a = startFollower()
+    a.replica.diskFailed(a.now, 'failed', 'no space')
+    expect(a.replica.diskRefusal?.message).toBe('a cannot write to its disk: no space')
+    a.repairDisk()
+    expect(a.replica.diskRefusal).toBeUndefined()
+  })
+
+  it('to all peers that it is closing', () => {
+    const a = startFollower()
+    a.replica.close()
+    expect(only('bye', a.flush())).toMatchObject([{ to: 'b' }, { to: 'c' }])
+  })
+
+  it('a merge as a gap in its log, but not a size record', () => {
+    const a = startFollower()
+    const merge: Operation = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] }
+    const gaps = [sizeRecord({ nodes: 2, stored: at('1b:1') }), merge].map((operation, i) => {
+      const added = entries(`1b:${i + 4}`).map((it) => ({ ...it, operation }))
+      a.receive('b', append('1b', `1b:${i + 3}`, { entries: added, commitIndex: i + 4 }))
+      return a.replica.logGaps
+    })
+    expect(gaps).toEqual([0, 1])
+  })
+})
+
+it("a leader revokes a peer's role as soon as that peer says goodbye", () => {
+  const a = startLeader()
+  const key = `${ROLE_PREFIX}lock\0c#1`
+  a.submit(put(key, ephemeralLifetime(ownerId('c#1'))))
+  a.receive('b', appended(5, a.now))
+  a.receive('c', { kind: 'bye' })
+  expect(a.replica.log.entry(6)?.operation).toMatchObject({ kind: 'expire', expired: [{ key }] })
+})
+
+it('a sole member commits a write in the turn in which its disk has saved it', () => {
+  const a = startVoter({ members: ['a'] })
+  a.wait(4000)
+  a.isDiskSlow = true
+  a.submit(put('k'))
+  const { id } = a.actions.findLast(({ kind }) => kind === 'save') as { id: number }
+  a.replica.saved(id, a.now)
+  expect(a.replica.read('k')).toBeDefined()
+})
+
+it('a follower sends the end of a lease only if its leader knows of that lease', () => {
+  const a = startFollower()
+  a.replica.requests.requestLease({
+    kind: 'lease-request',
+    request: 1,
+    key: 'k',
+    hold: 1,
+    newerThan: undefined,
+    wait: true,
+  })
+  a.replica.endLease(1, undefined, a.now)
+  expect(a.flush()).toEqual([])
 })

@@ -60,3 +60,10 @@ describe('ticks', () => {
     expect(ticks.isSlow).toBe(false)
   })
 })
+
+it('an idle follower ticks by itself only if a heartbeat is overdue, and that tick is not late', () => {
+  const ticks = new TickScheduler(1000)
+  let now = ticks.next(0, false)
+  for (let tick = 0; tick < 20; tick++) now += ticks.tick(now, true, false)
+  expect([ticks.tick(now, true, false), ticks.isSlow, ticks.isResponsive]).toEqual([1500, true, true])
+})

@@ -9,6 +9,7 @@ import { SpeculativeTable } from '../../../../../src/engines/embedded/replicatio
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { toFencingToken, Version } from '../../../../../src/store/engine/version.ts'
 import { randomRuns } from '../../../../support/random-runs.ts'
+import { put } from '../peer-messages.ts'
 
 const KEYS = ['a', 'b', 'c']
 const reader = { read: () => ({ value: 1, shared: true }) }
@@ -56,4 +57,25 @@ it('shows the values and fences that the table will have, however much of the lo
       ])
     }
   }
+})
+
+it('a request that earlier leaders appended twice takes effect once, and is inherited until it is applied', () => {
+  const speculative = new SpeculativeTable(Table.detached(reader, undefined))
+  const log = [1, 2, 1].map((request, i) => ({
+    ...{ version: new Version(1, 'a', i + 1), at: 0, client: 'c', request, floor: 1, operation: put('k') },
+  })) as [LogEntry, ...LogEntry[]]
+  speculative.lead(log)
+  expect([speculative.read('k')?.version.sequence, speculative.has(log[0])]).toEqual([2, true])
+  speculative.applied(log[0])
+  expect(speculative.has(log[0])).toBe(false)
+})
+
+it('keeps no write once the table has applied it', () => {
+  const table = Table.detached(reader, undefined)
+  const speculative = new SpeculativeTable(table)
+  const entry = { version: new Version(1, 'a', 1), at: 0, client: '', request: 0, floor: 0, operation: put('k') }
+  speculative.appended(entry)
+  table.apply(entry)
+  speculative.applied(entry)
+  expect(speculative.read('k')).toBe(table.read('k'))
 })
