@@ -1,0 +1,73 @@
+import { expect, it, vi } from 'vitest'
+import { DOWN } from '../../../src/erlang/process/exit-reason.ts'
+import { atom, type Pid, Reference, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import type { NodeInternals } from '../../../src/node/node-internals.ts'
+import type { Entry } from '../../../src/pubsub/presence/entry.ts'
+import { type HandleOwner, Owners, PresenceHandle } from '../../../src/pubsub/presence/owners.ts'
+
+const USER = { key: 'user' } as Pid
+
+/** Owners on a node that records its live processes and monitors. */
+function presenceOwners() {
+  const processes = new Set<Pid>()
+  const monitors = new Set<Reference>()
+  const receivers: ((message: Term) => void)[] = []
+  let lastId = 0
+  const serve = (_name: unknown, _terms: unknown, receive: (message: Term) => void) => {
+    const pid = { key: `process ${++lastId}` } as Pid
+    processes.add(pid)
+    receivers.push(receive)
+    const monitor = (): Reference => {
+      const ref = new Reference(atom('a@host'), [++lastId], 1)
+      monitors.add(ref)
+      return ref
+    }
+    return { pid, monitor, demonitor: (ref: Reference) => monitors.delete(ref), end: () => processes.delete(pid) }
+  }
+  const ended = vi.fn()
+  const owners = new Owners({ serve } as unknown as NodeInternals, ended)
+
+  const track = (pid: Pid, key: string): PresenceHandle => {
+    const handle = new PresenceHandle({ topic: 'room', pid } as Entry, key, {} as HandleOwner)
+    owners.add(handle)
+    return handle
+  }
+  const exitMonitored = (): void => {
+    for (const ref of monitors) receivers[0]?.(tuple(DOWN, ref, atom('process'), atom('pid'), atom('normal')))
+    monitors.clear()
+  }
+  return { ended, exitMonitored, monitors, owners, processes, track }
+}
+
+it('monitors a process once, until its last entry is removed, and again for a later entry', () => {
+  const { monitors, owners, track } = presenceOwners()
+  const [first, second] = [track(USER, 'a'), track(USER, 'b')]
+  owners.delete(first)
+  expect([monitors.size, owners.all()]).toEqual([1, [second]])
+  owners.delete(second)
+  expect(monitors.size).toBe(0)
+
+  track(USER, 'c')
+  expect(monitors.size).toBe(1)
+})
+
+it('reports the current entries of a process that exits, and forgets that process', () => {
+  const { ended, exitMonitored, owners, track } = presenceOwners()
+  const [removed, kept] = [track(USER, 'a'), track(USER, 'b')]
+  owners.delete(removed)
+  exitMonitored()
+  expect([ended.mock.calls, owners.all()]).toEqual([[[[kept]]], []])
+})
+
+it("stops a handle's own process when the entry is removed", () => {
+  const { owners, processes, track } = presenceOwners()
+  owners.delete(track(owners.create(), 'a'))
+  expect([...processes]).toEqual([owners.pid])
+})
+
+it('closes every handle and stops its processes when it is closed', () => {
+  const { owners, processes, track } = presenceOwners()
+  const handles = [track(USER, 'a'), track(owners.create(), 'b')]
+  owners.close()
+  expect([handles.map(({ closed }) => closed), processes.size, owners.all()]).toEqual([[true, true], 0, []])
+})

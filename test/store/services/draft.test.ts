@@ -1,0 +1,123 @@
+import { describe, expect, it, onTestFinished } from 'vitest'
+import type { Term } from '../../../src/erlang/term/index.ts'
+import { Draft } from '../../../src/store/services/draft.ts'
+import { Transaction } from '../../../src/store/services/transaction.ts'
+
+const MIB = 1024 * 1024
+
+function draftOver(values: Record<string, Term> = { key: 'stored' }) {
+  const stored = new Map(Object.entries(values))
+  const draft = new Draft({ read: (key) => stored.get(key), entries: () => stored })
+  onTestFinished(() => draft.close())
+
+  /** Starts a call that is still running after `handler`. */
+  const start = (handler: () => unknown): Transaction => {
+    const call = new Transaction()
+    draft.run(call, handler)
+    return call
+  }
+  const commit = () => {
+    const changes = draft.take()
+    for (const [key, value] of changes) stored.set(key, value)
+    draft.written()
+    return Object.fromEntries(changes)
+  }
+  return { commit, draft, start, stored }
+}
+
+describe('a rollback', () => {
+  it('leaves nothing to write, and releases the size of its changes', () => {
+    const { draft, start } = draftOver()
+    draft.rollBack(start(() => [10, 20].map((size) => draft.set('key', 'failed', size))))
+    expect([draft.read('key'), draft.count, draft.size]).toEqual(['stored', 0, 0])
+  })
+
+  it("restores an earlier call's pending change, with its size", () => {
+    const { commit, draft, start } = draftOver()
+    draft.finish(start(() => draft.set('key', 'kept', 10)))
+    const { size } = draft
+    draft.rollBack(start(() => draft.set('key', 'failed', 500)))
+    expect([draft.size, commit()]).toEqual([size, { key: 'kept' }])
+  })
+
+  it.for([
+    ['oldest', [0, 1], 'second'],
+    ['newest', [1, 0], 'first'],
+  ] as const)('of two calls that wrote one key, the %s first, restores the stored value', ([, order, between]) => {
+    const { draft, start } = draftOver()
+    const calls = ['first', 'second'].map((value) => start(() => draft.set('key', value)))
+    const values = order.map((index) => {
+      draft.rollBack(calls[index] as Transaction)
+      return draft.read('key')
+    })
+    expect(values).toEqual([between, 'stored'])
+  })
+
+  it('keeps a later change that was made outside any call', () => {
+    const { draft, start } = draftOver()
+    const call = start(() => draft.set('key', 'failed'))
+    draft.set('key', 'from a timer')
+    draft.rollBack(call)
+    expect(draft.read('key')).toBe('from a timer')
+  })
+
+  it('cascades to the calls that have read its changes, even indirectly and after they have finished', () => {
+    const { commit, draft, start } = draftOver()
+    const failed = start(() => draft.set('key', 'failed'))
+    const reader = start(() => draft.set('copy', draft.read('key')))
+    draft.finish(reader)
+    const indirect = start(() => draft.set('second copy', draft.read('copy')))
+    draft.finish(start(() => draft.set('unrelated', 1)))
+
+    expect(draft.rollBack(failed)).toEqual([reader, indirect])
+    expect(commit()).toEqual({ unrelated: 1 })
+  })
+
+  it('undoes a change that is already committed with another write, without undoing its committed readers', () => {
+    const { commit, draft, start } = draftOver()
+    const slow = start(() => draft.set('key', 'failed'))
+    draft.finish(start(() => draft.set('copy', draft.read('key'))))
+    commit()
+    expect([draft.rollBack(slow), commit()]).toEqual([[], { key: 'stored' }])
+  })
+})
+
+it("keeps a late change through a successful call's view, and ignores one through a failed call's", () => {
+  const { commit, draft, start } = draftOver()
+  const [succeeded, failed] = [start(() => {}), start(() => {})]
+  draft.finish(succeeded)
+  draft.rollBack(failed)
+  draft.set('succeeded', 1, 0, succeeded)
+  draft.set('failed', 1, 0, failed)
+  expect(commit()).toEqual({ succeeded: 1 })
+})
+
+it('overlays the write in flight on the stored values, until it is committed', () => {
+  const { draft, stored } = draftOver({ a: 'stored', b: 'stored', c: 'stored' })
+  for (const key of ['a', 'b']) draft.set(key, 'in flight')
+  draft.take()
+  draft.set('a', 'pending')
+  expect([...draft.entries()].map(([, value]) => value)).toEqual(['pending', 'in flight', 'stored'])
+
+  stored.set('b', 'committed')
+  draft.written()
+  expect(draft.read('b')).toBe('committed')
+})
+
+describe('the size limit of a write', () => {
+  it('counts each key once, and starts afresh with each write', () => {
+    const { commit, draft } = draftOver()
+    for (let write = 0; write < 2; write++, commit()) {
+      for (const value of [1, 2]) draft.set('key', value, 40 * MIB)
+      expect(() => draft.set('other', 1, 40 * MIB)).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
+    }
+  })
+
+  it('tells a call that other calls have crowded out from one that is too large', () => {
+    const { draft, start } = draftOver()
+    const large = start(() => draft.set('key', 1, 40 * MIB))
+    const other = start(() => {})
+    for (const call of [large, other]) expect(() => draft.set('other', 1, 40 * MIB, call)).toThrow('at most')
+    expect([large.wasCrowdedOut, other.wasCrowdedOut]).toEqual([false, true])
+  })
+})
