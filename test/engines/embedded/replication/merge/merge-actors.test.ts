@@ -1,47 +1,46 @@
 import { describe, expect, it } from 'vitest'
 import type { Saved } from '../../../../../src/engines/embedded/replication/log/actions.ts'
-import { type LogEntry, noTerm } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { mergeSaved } from '../../../../../src/engines/embedded/replication/merge/merge-saved.ts'
 import { runToEnd } from '../../../../../src/engines/embedded/sliced-task.ts'
 import { decode, encode, type Term } from '../../../../../src/erlang/term/index.ts'
-import { ChangeWeight, storagePrefix, withoutLastChanges } from '../../../../../src/store/engine/actor-keys.ts'
+import { type ChangeWeight, withoutLastChanges } from '../../../../../src/store/engine/actor-keys.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
+import { OPTIONS } from '../driver.ts'
+import {
+  ALARM,
+  type Commit,
+  keyIn,
+  RECORD,
+  record,
+  SHARED_VERSION,
+  saved,
+  sideWith,
+  toOperation,
+  touched,
+  valuesOf,
+} from './commits.ts'
 
-/** The writes of one commit. `undefined` deletes a key. */
-type Commit = Record<string, unknown>
-
-const RECORD = 'actor:Room:a'
-const ALARM = 'alarm:Room:a'
-const SHARED_VERSION = `${new Version(1, 'shared', 1)}`
-const reader = { read: () => ({ value: 1, shared: true }) }
-const keyIn = (storageId: string, name = 'key'): string => storagePrefix(storageId) + name
-
-function record(state: string | undefined, origin?: unknown[], storageId?: string, alarm?: number): Commit {
-  const fields = [storageId ? 2 : 1, null, alarm ?? null, state ? [state] : [], [], 0, storageId ?? null]
-  return { [RECORD]: origin ? [...fields, origin] : fields, ...(alarm && { [ALARM]: alarm }) }
-}
-
-/** The record after a commit that has changed nothing of more than the given weight since the first shared commit. */
-function touched(commit: Commit, weight: keyof typeof ChangeWeight): Commit {
-  const lastChanges = Array.from({ length: ChangeWeight.state - ChangeWeight[weight] }, () => SHARED_VERSION)
-  return { ...commit, [RECORD]: [...(commit[RECORD] as unknown[]), lastChanges] }
-}
-
-function saved(shared: readonly Commit[], own: readonly Commit[], loader: string): Saved {
-  const entries = [...shared, ...own].map((commit, i): LogEntry => {
-    const writes = Object.entries(commit).map(([key, value]) => {
-      const bytes = value === undefined ? undefined : encode(value as Term)
-      return { key, bytes, ttl: undefined, stale: 0, expected: undefined }
-    })
-    const version = i < shared.length ? new Version(1, 'shared', i + 1) : new Version(2, loader, i + 1)
-    return { version, at: 0, client: '', request: 0, floor: 0, operation: { kind: 'write', writes } }
-  })
-  return { meta: { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: true }, state: undefined, entries }
-}
+const { reader } = OPTIONS
 
 describe.each(['left', 'right'])("a merge of an actor's records that the %s side leads", (leader) => {
   function merge(shared: readonly Commit[], left: readonly Commit[], right: readonly Commit[]): Commit {
-    return mergeSides(saved(shared, left, 'left'), saved(shared, right, 'right'))
+    const result = mergeSides(saved(shared, left, 'left'), saved(shared, right, 'right'))
+
+    // Neither the size of a turn nor a comparison may change the result, even if the leader writes during the comparison.
+    const [commits, others] = leader === 'left' ? [left, right] : [right, left]
+    for (const way of ['in full', 'compared', 'compared while writing']) {
+      const late = way === 'compared while writing' ? commits : []
+      const own = sideWith(leader, shared, late === commits ? [] : commits)
+      const meanwhile = () => {
+        for (const commit of late) own.apply(toOperation(commit))
+      }
+      own.merge(sideWith(leader === 'left' ? 'right' : 'left', shared, others), {
+        compares: way !== 'in full',
+        meanwhile,
+      })
+      expect(valuesOf(own), way).toEqual(result)
+    }
+    return result
   }
 
   function mergeSides(...sides: Saved[]): Commit {
@@ -371,11 +370,14 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
   })
 })
 
-it('a merge writes a marker no earlier than its record, so that no host drops it', () => {
-  const theirs = saved([], [{ 'actor-merge:B': 'Room:a', [keyIn('B')]: 2, ...record('old', [1, 0], 'A') }], 'right')
+it.each(['actor-merge:B', 'actor-trash:B'])(
+  'a merge writes %s no earlier than its record, so that no host drops it',
+  (marker) => {
+    const theirs = saved([], [{ [marker]: 'Room:a', [keyIn('B')]: 2, ...record('old', [1, 0], 'A') }], 'right')
 
-  const { state } = runToEnd(mergeSaved(saved([], [{ other: 1 }], 'left'), theirs, 'merge', reader, () => {}))
+    const { state } = runToEnd(mergeSaved(saved([], [{ other: 1 }], 'left'), theirs, 'merge', reader, () => {}))
 
-  const indexOf = (key: string): number => state?.entries.get(key)?.version.sequence as number
-  expect(indexOf('actor-merge:B')).toBeGreaterThanOrEqual(indexOf(RECORD))
-})
+    const indexOf = (key: string): number => state?.entries.get(key)?.version.sequence as number
+    expect(indexOf(marker)).toBeGreaterThanOrEqual(indexOf(RECORD))
+  },
+)

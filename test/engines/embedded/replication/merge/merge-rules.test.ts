@@ -4,10 +4,13 @@ import {
   type Operation,
   type Write,
 } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Merge } from '../../../../../src/engines/embedded/replication/merge/merge.ts'
+import { Tombstones } from '../../../../../src/engines/embedded/replication/merge/merge-history.ts'
 import { encode } from '../../../../../src/erlang/term/index.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import type { Version } from '../../../../../src/store/engine/version.ts'
-import { put } from '../peer-messages.ts'
+import { at, put } from '../peer-messages.ts'
+import { valuesOf } from './commits.ts'
 import { Side } from './side.ts'
 
 const set = (key: string, value: string | number, more: Partial<Write> = {}) =>
@@ -91,6 +94,44 @@ describe.each(['earlier', 'later'])('when the side with the %s term leads the me
     later.grow()
     heal()
     expect(own.read('n')).toBe(16)
+  })
+
+  it('a resent write that is not a sum gives way to what followed its first copy, whatever it has replaced', () => {
+    const { earlier, later, own, heal } = split()
+    earlier.apply(set('k', 'resent'), from('c', 1))
+    earlier.apply(set('k', 'latest'), from('d', 1))
+    later.apply(set('k', 'resent', { expected: later.apply(set('k', 'other'), from('e', 1)) }), from('c', 1))
+    later.grow()
+    heal()
+    expect(own.read('k')).toBe('latest')
+  })
+
+  it('the first copy of an increment gives way to what followed its resent copy, even on the larger side', () => {
+    const { earlier, later, own, heal } = split(set('n', 10))
+    const expected = earlier.table.lastApplied
+    earlier.apply(set('n', 16, { expected: earlier.apply(set('n', 15, { expected }), from('d', 1)) }), from('c', 1))
+    earlier.grow()
+    later.apply(set('n', 11, { expected }), from('c', 1))
+    later.apply(set('n', 0), from('c', 2))
+    heal()
+    expect(own.read('n')).toBe(0)
+  })
+
+  it('two copies of a resent write are no conflict, even if each side has applied other requests', () => {
+    const { earlier, later, heal } = split()
+    for (const side of [earlier, later]) side.apply(set('k', 'x'), from('c', 1))
+    earlier.apply(put('l'), from('d', 1))
+    later.apply(put('m'), from('e', 1))
+    expect(heal()).toEqual([])
+  })
+
+  it("the larger side's deletion of a reserved key does not win over a concurrent write", () => {
+    const { earlier, later, own, heal } = split(set('\0k', 'old'))
+    earlier.apply(set('\0k', 'new'))
+    later.apply(remove('\0k'))
+    later.grow()
+    heal()
+    expect(own.read('\0k')).toBe('new')
   })
 
   it("a client's later deletion wins over its earlier write, which only the other side has", () => {
@@ -195,4 +236,63 @@ it('a side that is not trusted with some keys can neither write nor delete them'
   theirs.grow()
   own.merge(theirs, { trusts: () => false })
   expect(['deleted', 'contested', 'added'].map((key) => own.read(key))).toEqual(['old', 'new', undefined])
+})
+
+it('a side that is not trusted with a key cannot undo a resent write to it', () => {
+  const [own, theirs] = [new Side('a', 1), new Side('b', 2)]
+  for (const side of [own, theirs]) side.apply(set('k', 'x'), from('c', 1))
+  theirs.apply(remove('k'), from('c', 2, 2))
+  own.merge(theirs, { trusts: () => false })
+  expect(own.read('k')).toBe('x')
+})
+
+it("the leader's values keep their versions if they have no rival, so that a compare-and-set still succeeds", () => {
+  const [own, theirs] = [new Side('a', 1), new Side('b', 2)]
+  const version = own.apply(put('k'))
+  theirs.apply(put('other'))
+  own.merge(theirs)
+  expect(own.table.read('k')?.version).toEqual(version)
+})
+
+it('a value that both sides have taken from a third side is no conflict', () => {
+  const [own, theirs, third] = [new Side('a', 2), new Side('b', 2), new Side('c', 2)]
+  third.apply(put('k'))
+  for (const side of [own, theirs]) side.merge(third)
+  expect([own.merge(theirs), own.read('k')]).toEqual([[], 1])
+})
+
+describe('a write that the leader applies while the tables are compared', () => {
+  it.each([
+    ['overwrites', [set('k', 'old')]],
+    ['creates', []],
+  ])('loses against a deletion by the larger side, if it %s the key', (_name, shared) => {
+    const [own, theirs] = [new Side('a', 1, shared), new Side('b', 2, shared)]
+    for (const operation of [set('k', 'theirs'), remove('k')]) theirs.apply(operation)
+    theirs.grow()
+    own.merge(theirs, { compares: true, meanwhile: () => own.apply(set('k', 'new')) })
+    expect(own.read('k')).toBeUndefined()
+  })
+
+  it('stays if the other side has not changed its key', () => {
+    const shared = ['overwritten', 'deleted', 'untouched'].map((key) => set(key, 'old'))
+    const [own, theirs] = [new Side('a', 1, shared), new Side('b', 2, shared)]
+    theirs.apply(put('other'))
+    theirs.grow()
+    const meanwhile = () =>
+      [set('overwritten', 'new'), remove('deleted'), set('added', 'new')].map((it) => own.apply(it))
+
+    expect(own.merge(theirs, { compares: true, meanwhile })).toEqual([])
+    expect(valuesOf(own)).toEqual({ overwritten: 'new', untouched: 'old', added: 'new', other: 1 })
+  })
+})
+
+it('a merge accepts no part after the last one, and blocks requests only until it has merged the sessions', () => {
+  const { table } = new Side('a', 1, [put('x'), put('y')])
+  const join = { kind: 'join', joinId: 1, lastApplied: at('2b:1'), vector: [at('2b:1')] } as const
+  const merge = new Merge('b', join, table, new Tombstones(), () => true, 0, 1)
+  const part = { kind: 'merge-part', joinId: 1, entries: [], last: { vector: join.vector, sessions: [] } } as const
+  expect([0, 1].map((index) => merge.add({ ...part, index }))).toEqual([true, false])
+
+  const isResolvingAfterTurn = () => !merge.finish().done && merge.isResolvingConflicts
+  expect([merge.isResolvingConflicts, isResolvingAfterTurn(), isResolvingAfterTurn()]).toEqual([false, true, false])
 })

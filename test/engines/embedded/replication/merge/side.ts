@@ -1,9 +1,11 @@
+import type { Differences } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import type { Operation, Origin } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { MergePart } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { Merge } from '../../../../../src/engines/embedded/replication/merge/merge.ts'
 import { Tombstones } from '../../../../../src/engines/embedded/replication/merge/merge-history.ts'
+import { SharedEntries } from '../../../../../src/engines/embedded/replication/merge/shared-entries.ts'
 import { StateUpload } from '../../../../../src/engines/embedded/replication/merge/state-upload.ts'
 import { decode } from '../../../../../src/erlang/term/index.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
@@ -12,7 +14,13 @@ import { OPTIONS } from '../driver.ts'
 interface MergeOptions {
   readonly trusts?: (key: string) => boolean
   readonly keysPerTurn?: number
-  readonly afterOperation?: () => void
+  readonly afterOperation?: (operation: Operation) => void
+  /** The tables are compared first, so that the other side uploads only its differences. */
+  readonly compares?: boolean
+  /** Runs after the comparison has begun, and before the upload. */
+  readonly meanwhile?: () => void
+  /** The other side runs an old release, which uploads no value that the leader has seen. */
+  readonly omitsSeenValues?: boolean
 }
 
 /** The table of one side of a partition, without a replica or a network. */
@@ -55,14 +63,22 @@ export class Side {
   }
 
   /** Merges the other side into this one, and returns the keys with conflicts. */
-  merge(other: Side, { trusts = () => true, keysPerTurn = 1, afterOperation }: MergeOptions = {}): string[] {
+  merge(other: Side, options: MergeOptions = {}): string[] {
+    const { trusts = () => true, keysPerTurn = 1, afterOperation, compares, meanwhile, omitsSeenValues } = options
     const { lastApplied, vector } = other.table
     const join = { kind: 'join', joinId: 1, lastApplied, vector: vector.copy() } as const
     const merge = new Merge(other.#name, join, this.table, this.#tombstones, trusts, 0, keysPerTurn)
+    if (compares) merge.shared = new SharedEntries(this.table.snapshot(), this.#differencesFrom(other))
+    const differences = compares ? other.#differencesFrom(this) : undefined
+    meanwhile?.()
+
     const request = { kind: 'merge-request', joinId: 1, vector: this.table.vector.copy() } as const
-    const upload = new StateUpload(other.table, request, keysPerTurn, undefined, other.#tombstones)
+    const upload = new StateUpload(other.table, request, keysPerTurn, differences, other.#tombstones)
     for (const part of upload.nextParts()) {
-      merge.add(asSent(part))
+      const entries = part.entries.map((entry) =>
+        omitsSeenValues && upload.known.covers(entry.version) ? { ...entry, bytes: undefined } : entry,
+      )
+      merge.add(asSent({ ...part, entries }))
       upload.partReceived(part.index)
     }
 
@@ -72,11 +88,15 @@ export class Side {
       const { discarded, done, operations } = merge.finish()
       for (const operation of operations) {
         this.apply(operation)
-        afterOperation?.()
+        afterOperation?.(operation)
       }
       conflicts.push(...discarded.map(({ key }) => key))
       if (done) return conflicts
     }
+  }
+
+  #differencesFrom({ table }: Side): Differences {
+    return new Map([...this.table.entries()].filter(([key, { version }]) => !version.equals(table.read(key)?.version)))
   }
 }
 

@@ -1,7 +1,10 @@
 import { expect, it } from 'vitest'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
-import { StateUpload } from '../../../../../src/engines/embedded/replication/merge/state-upload.ts'
+import { Tombstones } from '../../../../../src/engines/embedded/replication/merge/merge-history.ts'
+import { DELETED_KEY, StateUpload } from '../../../../../src/engines/embedded/replication/merge/state-upload.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
+import { at, put } from '../peer-messages.ts'
+import { Side } from './side.ts'
 
 it('an upload has parts of 256 KiB, at most four of which are unacknowledged', () => {
   const listener = { change: () => {}, replaced: () => {}, conflict: () => {} }
@@ -20,4 +23,31 @@ it('an upload has parts of 256 KiB, at most four of which are unacknowledged', (
 
   // Part 4 has not been sent, and the acknowledgment of part 0 arrives late.
   expect([sentAfter(), sentAfter(4), sentAfter(1, 0)]).toEqual([[2, 2, 2, 2], [], [2, 2]])
+})
+
+it('a part has a limited number of entries, even if they are small', () => {
+  const { table } = new Side(
+    'a',
+    1,
+    ['x', 'y', 'z'].map((key) => put(key)),
+  )
+  const upload = new StateUpload(table, { kind: 'merge-request', joinId: 1, vector: [] }, 2)
+  expect(Array.from(upload.nextParts(), ({ entries }) => entries.length)).toEqual([2, 1, 0])
+})
+
+it('an upload lists only the deletions that can win: requested ones of plain keys, unseen, on a side of several nodes', () => {
+  const [side, tombstones] = [new Side('b', 2), new Tombstones()]
+  tombstones.add('seen', at('1a:1'), true)
+  tombstones.add('merged', at('2b:2'), false)
+  for (const key of ['requested', '\0reserved']) tombstones.add(key, at('2b:2'), true)
+  const listed = () => {
+    const request = { kind: 'merge-request', joinId: 1, vector: [at('1a:1')] } as const
+    const parts = [...new StateUpload(side.table, request, 100, undefined, tombstones).nextParts()]
+    return parts.flatMap(({ entries }) => entries).flatMap(({ key, bytes }) => (key === DELETED_KEY ? `${bytes}` : []))
+  }
+
+  side.apply(put('x'))
+  expect(listed()).toEqual([])
+  side.grow()
+  expect(listed()).toEqual(['requested'])
 })
