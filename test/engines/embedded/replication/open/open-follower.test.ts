@@ -115,6 +115,38 @@ describe('a joining node', () => {
     a.wait(750)
     a.receive('b', { kind: 'merge-request', joinId: 1, vector: [] })
     expect(only('join', a.wait(4750))).toEqual([])
+    a.receive('b', { kind: 'merge-part-received', joinId: 1, index: 0 })
+    expect(only('join', a.wait(4750))).toEqual([])
+  })
+
+  it('does not take a reply to an earlier join for progress of its upload', () => {
+    const a = startJoining()
+    a.wait(750)
+    a.receive('b', { kind: 'merge-part-received', joinId: 7, index: 0 })
+    expect(only('join', a.wait(500))).toHaveLength(1)
+  })
+
+  it('does not restart a slow comparison, and ignores the comparison for an earlier join', () => {
+    const a = startJoining()
+    a.receive(
+      'b',
+      append('1b', '1b:3', { entries: entries('1b:4').map((entry) => ({ ...entry, operation: put('x') })) }),
+    )
+    a.receive('b', { kind: 'leave' })
+    const step = { kind: 'start', vector: [at('1b:2')], seed: 1, isForMerge: true } as const
+    const compare = (joinId: number) => a.receive('b', { kind: 'compare', term: term('1b'), id: 1, joinId, step })
+    expect(compare(1)).toEqual([])
+    a.wait(750)
+    expect(only('compare-reply', compare(2))).not.toEqual([])
+    expect(only('join', a.wait(4750))).toEqual([])
+  })
+
+  it('abandons an upload or a snapshot when it joins again, and is neither ready nor acknowledges until it is accepted', () => {
+    const a = startFollower()
+    a.receive('b', { kind: 'merge-request', joinId: 1, vector: [] })
+    a.receive('b', snapshot('1b', '1b:9', { joinId: 1, last: undefined }))
+    a.receive('b', { kind: 'leave' })
+    expect([a.replica.ready, a.replica.isTransferringState, only('appended', a.failDisk())]).toEqual([false, false, []])
   })
 })
 
@@ -128,6 +160,16 @@ describe('a follower', () => {
 
     const sent = a.repairDisk()
     expect(only('appended', sent).at(-1)).toMatchObject({ recovered: true, matchIndex: 4 })
+  })
+
+  it('echoes the send time of an append, and acknowledges an `all` write when its leader reports all copies', () => {
+    const a = startFollower()
+    a.submit(put('x'), { durability: 'all' })
+    const own = entries('1b:4').map((entry) => ({ ...entry, client: 'a#1', request: 1, operation: put('x') }))
+    const sent = a.receive('b', append('1b', '1b:3', { entries: own, commitIndex: 4, allIndex: 3, sentAt: 7 }))
+    expect([only('appended', sent).at(-1)?.sentAt, a.outcomes]).toEqual([7, []])
+    a.receive('b', append('1b', '1b:4', { commitIndex: 4, allIndex: 4 }))
+    expect(a.outcomes).toEqual(['1 settled'])
   })
 
   it('joins again when its leader drops it, and ranks as stale if that leader then dies', () => {
