@@ -39,3 +39,12 @@ it('a follower gets one probe at a time, and none once it has confirmed the late
   check.acknowledged(follower, 2)
   expect(check.takeProbe(follower)).toBe(false)
 })
+
+it('a follower gets no probe if its copy does not count, or if it has confirmed exactly the latest round', () => {
+  const [check, uncounted, confirmed] = [new LeadershipCheck(0), voter(), voter()]
+  Object.assign(uncounted, { countsTowardQuorum: false })
+  check.acknowledged(uncounted, 0)
+  check.begin()
+  check.acknowledged(confirmed, check.stamp(0))
+  expect([check.takeProbe(uncounted), check.takeProbe(confirmed)]).toEqual([false, false])
+})

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { Members } from '../../../../../src/engines/embedded/replication/raft/members.ts'
 import { seed } from '../../../../support/seed.ts'
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
 import { Scene } from '../scene.ts'
@@ -121,4 +122,18 @@ describe('a store with members', () => {
     expect(replica.missing).toBeUndefined()
     expect(replica.ready).toBe(true)
   })
+})
+
+it('a node stops being a member when the only peer that listed it has dropped it', () => {
+  const members = new Members(['a', 'b', 'c'], 'a')
+  members.agreesWith('b', ['a', 'b', 'c', 'd'])
+  expect(members.has('d')).toBe(true)
+  members.agreesWith('b', ['a', 'b', 'c'])
+  expect(members.has('d')).toBe(false)
+})
+
+it('a voter learns only the incarnations of the other members, so that a peer cannot grow its state', () => {
+  const members = new Members(['a', 'b', 'c'], 'a')
+  members.learn(['a', 'b', 'stranger'].map((name) => [name, 5]))
+  expect(members.incarnations).toEqual([['b', 5]])
 })

@@ -18,6 +18,8 @@ it("a voter recovers once a majority of recovered members has replied, and it ha
   expect(isComplete(3, 10)).toBe(false)
 
   expect(recovery.replyReceived('b', reply(2), true)).toEqual(term(3))
+  // A later reply does not move the target, or a voter could never recover during frequent elections.
+  expect(recovery.replyReceived('c', reply(9), true)).toBeUndefined()
   expect([isComplete(3, 9), isComplete(3, 10), isComplete(4, 10)]).toEqual([false, true, false])
 })
 
@@ -26,6 +28,7 @@ it('after a unanimous election, a voter recovers with the first entry of the ter
   const isComplete = (storedIndex: number) =>
     recovery.isComplete({ term: term(1), termStart: 5, storedIndex, unanimous: true })
 
+  recovery.replyReceived('stranger', reply(1), false)
   expect(isComplete(5)).toBe(false)
   recovery.replyReceived('a', reply(1, { recovered: false }), true)
   expect([isComplete(4), isComplete(5)]).toEqual([false, true])

@@ -1,0 +1,229 @@
+import { describe, expect, it, vi } from 'vitest'
+import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
+import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
+import { only } from '../driver.ts'
+import { append, appended, at, entries, put, snapshot, term } from '../peer-messages.ts'
+import { type DrivenVoter, FIVE, hello, recoverReply, startLeader, startVoter, vote } from './driven-voter.ts'
+
+function without(a: DrivenVoter, ...peers: string[]): DrivenVoter {
+  for (const peer of peers) a.disconnect(peer)
+  return a
+}
+
+describe('the reason why a member is not ready', () => {
+  it('names the absent members if there is no majority', () => {
+    expect(without(startVoter(), 'b', 'c').replica.missing).toBe('waiting for b, c: 1 of 3 members are connected')
+  })
+
+  it('is that a new store needs all members, unless a majority has data', () => {
+    expect(without(startVoter({ durable: false }), 'c').replica.missing).toMatch(/^waiting for c: a store without data/)
+    expect(without(startVoter({ durable: false, members: FIVE }), 'd', 'e').replica.missing).toMatch(/without data/)
+    expect(without(startVoter({ durable: false, members: FIVE }), 'e').replica.missing).toBeUndefined()
+  })
+
+  it('is absent if the node is ready, or only needs an election', () => {
+    const withoutLoader = startVoter({ loader: ['c'] })
+    withoutLoader.receive('b', append('1b', '1b:3'))
+    const fresh = startVoter({ durable: false })
+    for (const peer of ['b', 'c']) fresh.receive(peer, { ...hello(peer, ['a', 'b', 'c']), hasData: false })
+    for (const a of [without(withoutLoader, 'c'), without(startVoter(), 'c'), fresh])
+      expect(a.replica.missing).toBeUndefined()
+  })
+})
+
+it.each([
+  [[], []],
+  [['c'], ['1 ERR_STORE_DISK']],
+])(
+  'a member with a failed disk rejects writes if the others are no majority without it (absent: %j)',
+  (absent, outcomes) => {
+    const a = without(startVoter(), ...absent)
+    a.failDisk()
+    a.submit(put('x'))
+    expect(a.outcomes).toEqual(outcomes)
+  },
+)
+
+it('a sole member is not ready before its election, nor with a failed disk if it has lost its state', () => {
+  const unrecovered = startVoter({ members: ['a'] }, { recovered: false })
+  unrecovered.failDisk()
+  expect([startVoter({ members: ['a'] }).replica.ready, unrecovered.replica.ready]).toEqual([false, false])
+})
+
+describe('a follower', () => {
+  it('tells the leader at once when its disk fails, and acknowledges each snapshot', () => {
+    const a = startVoter()
+    a.receive('b', append('1b', '1b:3'))
+    expect(only('appended', a.receive('b', snapshot('1b', '1b:1')))).toMatchObject([{ matchIndex: 3 }])
+    expect(only('appended', a.receive('b', snapshot('1b', '1b:9'))).at(-1)).toMatchObject({ hint: 9 })
+    expect(only('appended', a.failDisk())).toMatchObject([{ recovered: false }])
+    a.disconnect('b')
+    expect(only('appended', a.repairDisk())).toEqual([])
+  })
+
+  it('is not ready under a leader that accepts no writes', () => {
+    const a = startVoter()
+    a.receive('b', append('1b', '1b:3', { acceptsWrites: false }))
+    expect(a.replica.ready).toBe(false)
+  })
+
+  it.each<[string, (a: DrivenVoter) => unknown]>([
+    ['its leader disconnects', (a) => a.disconnect('b')],
+    ['another leader appears', (a) => a.receive('c', append('2c', '1b:3'))],
+    ['it is elected', (a) => [a.wait(5000), a.receive('c', vote('2a', { preVote: true })), a.receive('c', vote('2a'))]],
+  ])('drops a partial snapshot when %s', (_name, event) => {
+    const a = startVoter()
+    a.receive('b', snapshot('1b', '1b:9', { last: undefined }))
+    expect(a.replica.isTransferringState).toBe(true)
+    event(a)
+    expect(a.replica.isTransferringState).toBe(false)
+  })
+
+  it('compares its table only with the current leader', () => {
+    const a = startVoter({}, { currentTerm: term('2c') })
+    const step = { kind: 'start', vector: [at('1b:2')], seed: 1, isForMerge: false } as const
+    const replies = (inTerm: string) =>
+      only(
+        'compare-reply',
+        a.receive(term(inTerm).loader, { kind: 'compare', term: term(inTerm), id: 1, joinId: 0, step }),
+      )
+    expect(replies('1b')).toEqual([])
+    expect(replies('2c')).not.toEqual([])
+  })
+
+  it('is not cut off from its peers by the limit on term jumps, however high its own term is', () => {
+    const a = startVoter({}, { currentTerm: term(`${2 ** 27}b`) })
+    a.receive('b', append(`${2 ** 27}b`, '1b:3'))
+    expect(a.replica.leader).toBe('b')
+  })
+
+  it('does not announce incarnations to a node that is not a member', () => {
+    const a = startVoter()
+    const sent = [
+      ...a.receive('x', hello('x', ['a', 'b', 'c'])),
+      ...a.receive('b', { kind: 'recover', incarnation: 2 }),
+    ]
+    expect(only('recover-reply', sent)).toMatchObject([{ to: 'b' }])
+  })
+})
+
+describe('a leader', () => {
+  it('stops replicating to a node that has disconnected, and ignores that node for quiet periods', () => {
+    const a = without(startLeader(), 'c')
+    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', appended(4, a.now))
+    expect(
+      only('append', a.tick(2000))
+        .map(({ to }) => to)
+        .sort(),
+    ).toEqual(['b', 'x'])
+    expect(a.replica.isQuiet(a.now)).toBe(false)
+    a.receive('b', appended(4, a.now))
+    expect(a.replica.isQuiet(a.now)).toBe(true)
+  })
+
+  it('announces the incarnations before its first append, in every term', () => {
+    const a = startLeader()
+    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.tick(1)
+    a.replica.startTerm(2)
+    a.flush()
+    const sent = a.receive('b', vote('3a')).filter(({ to }) => to === 'x')
+    expect(sent.map(({ kind }) => kind).slice(0, 2)).toEqual(['recover-reply', 'append'])
+  })
+
+  it('does not revoke a role early because of a connection that is older than the role, whose holder it has never met', () => {
+    const [a, key] = [startVoter(), `${ROLE_PREFIX}mailer\0c#2`]
+    const operation = put(key, ephemeralLifetime(ownerId('c#2')))
+    a.receive(
+      'b',
+      append('1b', '1b:3', { entries: entries('1b:4').map((it) => ({ ...it, operation })), commitIndex: 4 }),
+    )
+    a.disconnect('b')
+    a.wait(250)
+    for (const preVote of [true, false]) a.receive('c', vote('2a', { preVote }))
+
+    const wait = (durationMs: number) =>
+      a.wait(durationMs, () => a.receive('c', appended(a.replica.log.last.sequence, a.now)))
+    wait(5500)
+    expect(a.replica.read(key)).toBeDefined()
+    wait(10_000)
+    expect(a.replica.read(key)).toBeUndefined()
+  })
+
+  it('releases the snapshot that it is sending when it steps down', () => {
+    const a = startLeader({ bounds: { entries: 1, bytes: 1 } })
+    for (let key = 0; key < 20; key++) a.submit(put(`${key}`, { bytes: new Uint8Array(64 * 1024) }))
+    for (const peer of ['b', 'c']) a.receive(peer, appended(a.replica.log.last.sequence, a.now))
+    const snapshots = vi.spyOn(a.replica.table, 'snapshot')
+    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', appended(0, a.now, { matchIndex: undefined }))
+
+    const close = vi.spyOn(snapshots.mock.results[0]?.value, 'close')
+    without(a, 'b', 'c')
+    expect(close).toHaveBeenCalled()
+  })
+
+  it('compares a large table over several turns, without waiting for ticks', () => {
+    const a = startLeader({ bounds: { entries: 1, bytes: 1 }, minComparedBytes: 0, mergeBatchSize: 1 })
+    for (const key of 'stuvwxyz') a.submit(put(key))
+    for (const peer of ['b', 'c']) a.receive(peer, appended(a.replica.log.last.sequence, a.now))
+    a.receive('x', hello('x', ['a', 'b', 'c']))
+    const id = only('compare', a.receive('x', appended(1, a.now, { matchIndex: undefined })))[0]?.id as number
+    a.receive('x', { kind: 'compare-reply', id, step: { kind: 'accept', vector: [at('1b:1')], clients: [] } })
+    expect(a.replica.busy).toBe(true)
+  })
+
+  it('removes expired values', () => {
+    const a = startLeader()
+    a.submit(put('x', { ttl: 100 }))
+    a.receive('b', appended(5, a.now))
+    expect(a.replica.table.size).toBe(1)
+    a.wait(2000, () => a.receive('b', appended(a.replica.log.last.sequence, a.now)))
+    expect(a.replica.table.size).toBe(0)
+  })
+
+  it('refuses an `all` write at once if the disk of a member is not working', () => {
+    const a = startLeader()
+    a.replica.quota = { ...a.replica.quota, failedMember: 'c' }
+    a.submit(put('x'), { durability: 'all' })
+    expect(a.actions.findLast(({ kind }) => kind === 'refused')).toMatchObject({
+      message: expect.stringContaining('disk of c'),
+    })
+  })
+
+  it('confirms a read without a round if the reader completes the majority', () => {
+    const { replica } = startLeader()
+    replica.readIndexFor('b', { term: term('2a') })
+    expect(replica.busy).toBe(false)
+  })
+})
+
+describe('a node that is not a member needs no snapshot after a majority has lost its state', () => {
+  const members = ['b', 'c', 'd']
+  const announce = (a: DrivenVoter, leader: string, number: number) =>
+    a.receive(
+      leader,
+      recoverReply('1b', { incarnation: 0, incarnations: members.map((name) => [name, number] as const) }),
+    )
+
+  it('if its leader has stayed', () => {
+    const a = startVoter({ members })
+    const matches = [1, 2].map((number) => {
+      announce(a, 'b', number)
+      return only('appended', a.receive('b', append('1b', '1b:3')))[0]?.matchIndex
+    })
+    expect(matches).toEqual([3, 3])
+  })
+
+  it('if its log is empty', () => {
+    const a = startVoter({ members, durable: false })
+    announce(a, 'b', 1)
+    a.receive('b', append('1b', '0:0', { commitIndex: 0 }))
+    announce(a, 'c', 2)
+    expect(only('appended', a.receive('c', append('2c', '0:0', { termStart: 1, commitIndex: 1 })))).toMatchObject([
+      { matchIndex: 0 },
+    ])
+  })
+})
