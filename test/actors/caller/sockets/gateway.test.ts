@@ -1,0 +1,152 @@
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
+import { Gateway } from '../../../../src/actors/caller/sockets/gateway.ts'
+import type { AcceptedSocket } from '../../../../src/actors/caller/sockets/socket.ts'
+import {
+  CLOSE,
+  CLOSE_METHOD,
+  type CloseStatus,
+  FRAME,
+  MESSAGE_METHOD,
+  SYNC_METHOD,
+} from '../../../../src/actors/protocol/connection-wire.ts'
+import { type Deferred, deferred } from '../../../../src/base/wait.ts'
+
+const ADDRESS = 'Room:a'
+
+/** A gateway whose calls the test answers. Its channels are numbered from 1. */
+function manualGateway() {
+  const inFlight: (Deferred<unknown> & { method: string; args: readonly unknown[] })[] = []
+  let lastId = 0
+  const gateway = new Gateway({
+    creation: 1,
+    createId: () => String(++lastId),
+    warn: () => {},
+    call(_address, method, args) {
+      const reply = deferred<unknown>()
+      inFlight.push({ ...reply, method, args })
+      return reply.promise
+    },
+  })
+
+  const connect = (messages = 0, address = ADDRESS) => {
+    const socket = {
+      status: undefined as CloseStatus | undefined,
+      onChange: () => {},
+      take: () => (messages-- > 0 ? 'message' : undefined),
+      send: vi.fn(),
+      abort(status: CloseStatus): void {
+        socket.status ??= status
+        socket.onChange()
+      },
+    }
+    gateway.connect(address, socket as unknown as AcceptedSocket, undefined)
+    return socket
+  }
+  /** Answers the calls that are in flight, or only the first `count` of them. */
+  const answer = async (error?: Error, count = inFlight.length): Promise<void> => {
+    for (const { method, reject, resolve } of inFlight.splice(0, count)) {
+      if (error !== undefined) reject(error)
+      else resolve(method === SYNC_METHOD ? [1, []] : true)
+    }
+    await setImmediate()
+  }
+  const frame = (fence: number, previous: number, number: number): void =>
+    gateway.receive('b', [FRAME, '1', ADDRESS, fence, previous, number, [['hello', [1]]]])
+  const methods = () => inFlight.map(({ method }) => method)
+  return { answer, connect, frame, gateway, inFlight, methods }
+}
+
+describe('the events in flight', () => {
+  it('are at most 8 for a socket, and each answer makes room for one more', async () => {
+    const { answer, connect, inFlight } = manualGateway()
+    connect(100)
+    expect(inFlight).toHaveLength(8)
+    await answer(undefined, 3)
+    expect(inFlight).toHaveLength(8)
+  })
+
+  it('are at most 128 for an actor, and the waiting sockets take turns', async () => {
+    const { answer, connect, inFlight } = manualGateway()
+    for (let i = 0; i < 20; i++) connect(100)
+    expect(inFlight).toHaveLength(128)
+
+    await answer()
+    expect([inFlight.length, new Set(inFlight.map(({ args }) => args[1])).size]).toEqual([128, 20])
+  })
+
+  it('make room when they fail, so that the close still reaches the actor', async () => {
+    const { answer, connect, methods } = manualGateway()
+    const socket = connect(7)
+    expect(methods().at(-1)).toBe(MESSAGE_METHOD)
+    await answer(new Error('timeout'))
+    expect([socket.status, methods()]).toEqual([CLOSE.failed, [CLOSE_METHOD]])
+  })
+})
+
+describe('a channel', () => {
+  it('is removed once its last close is answered, and the next socket gets a new one', async () => {
+    const { answer, connect, gateway, inFlight } = manualGateway()
+    connect().abort(CLOSE.lost)
+    await answer(undefined, 1)
+    expect(gateway.addresses).toEqual([ADDRESS])
+    await answer()
+    expect([gateway.addresses, gateway.isEmpty]).toEqual([[], true])
+
+    connect()
+    expect(inFlight[0]?.args[0]).toBe('2')
+  })
+
+  it('syncs if a close has failed, so that the actor does not keep the connection', async () => {
+    const { answer, connect, methods } = manualGateway()
+    const socket = connect()
+    await answer()
+    socket.abort(CLOSE.lost)
+    await answer(new Error('timeout'))
+    expect(methods()).toEqual([SYNC_METHOD])
+  })
+
+  it("is not removed by the sync that answers a late frame for the actor's previous channel", async () => {
+    const { answer, connect, frame, gateway, methods } = manualGateway()
+    connect().abort(CLOSE.lost)
+    await answer()
+    connect()
+    frame(1, 0, 1)
+    expect(methods()).toContain(SYNC_METHOD)
+    await answer()
+    expect(gateway.addresses).toEqual([ADDRESS])
+  })
+
+  it('reports a gap in its frames to one sync only', async () => {
+    const { answer, connect, frame, gateway, inFlight } = manualGateway()
+    connect()
+    await answer()
+    frame(1, 0, 1)
+    frame(1, 1, 2)
+    expect(inFlight).toEqual([])
+
+    frame(1, 3, 4)
+    gateway.sync()
+    expect(inFlight.map(({ args }) => args[2])).toEqual([true])
+    await answer()
+    expect(inFlight.map(({ args }) => args[2])).toEqual([false])
+  })
+
+  it('drops the frames of an instance that has been replaced', () => {
+    const { connect, frame } = manualGateway()
+    const socket = connect()
+    frame(2, 0, 1)
+    frame(1, 0, 1)
+    expect(socket.send).toHaveBeenCalledOnce()
+  })
+})
+
+it('runs at most 256 syncs at once, and starts the others as those end', async () => {
+  const { answer, connect, gateway, inFlight } = manualGateway()
+  for (let i = 0; i < 260; i++) connect(0, `Room:${i}`)
+  await answer()
+  gateway.sync()
+  expect(inFlight).toHaveLength(256)
+  await answer()
+  expect(inFlight).toHaveLength(4)
+})
