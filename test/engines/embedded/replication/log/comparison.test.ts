@@ -6,12 +6,12 @@ import {
   FollowerComparison,
   LeaderComparison,
 } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
-import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { LogEntry, Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { CompareStep } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import type { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { OPTIONS } from '../driver.ts'
-import { at, put, term } from '../peer-messages.ts'
+import { at, entries, put, term } from '../peer-messages.ts'
 
 const PEER = { peer: 'b', joinId: 0, isForMerge: false, isEmpty: false }
 
@@ -224,3 +224,11 @@ it.each([
     expect([leader.result, ...kinds.slice(-2)]).toEqual(['different', lastStep, 'abandon'])
   },
 )
+
+it('one unknown session is enough to show another history', () => {
+  const b = createNode()
+  b.context.table.apply({ ...(entries('1a:6')[0] as LogEntry), client: 'stranger' })
+  const { leader, run } = start(createNode(), b)
+  run()
+  expect(leader.result).toBe('unrelated')
+})

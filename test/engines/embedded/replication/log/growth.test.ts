@@ -69,3 +69,14 @@ it.each([
   const sized = { ...table, size: 1, bytes: 103 } as Table
   expect(addsData(operation, sized, { ...limits, isExempt: () => false })).toBe(grows)
 })
+
+it('a small value may grow by a few bytes, but one key cannot be traded for several', () => {
+  const small = { read: (key: string) => ({ size: key.length + 2 }) } as Table
+  expect([16, 17].map((size) => addsData(write('n', size), small, undefined))).toEqual([false, true])
+  expect(addsData(batch(write('old'), write('x', 1), write('y', 1)), table, undefined)).toBe(true)
+})
+
+it('an increment is refused when the quota is zero', () => {
+  const increment = { kind: 'increment', key: 'old', by: 1, ttl: undefined, stale: 0 } as const
+  expect(quotaRefusal(increment, table, undefined, { bytes: 0, reason: '' })?.code).toBe('ERR_STORE_DISK')
+})

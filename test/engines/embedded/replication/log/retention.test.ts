@@ -134,3 +134,19 @@ describe('an applied entry', () => {
     expect(visited).toEqual(['first', 'second'])
   })
 })
+
+it('every applied value is detached from its message, and reads back as the same bytes', () => {
+  const log = new Log()
+  const bytes = new Uint8Array(100_000).fill(200).subarray(0, 10)
+  const write = { key: 'k', ttl: undefined, stale: 0, expected: undefined }
+  const writes = [
+    { ...write, bytes: undefined },
+    { ...write, bytes },
+  ]
+  const [first, second] = entries('1a:1', '1a:2') as [LogEntry, LogEntry]
+  for (const entry of [first, { ...second, operation: { kind: 'write', writes } as const }]) log.append(entry)
+  log.share(2, () => undefined)
+
+  expect(writes[1]?.bytes).toEqual(Buffer.from(bytes))
+  expect(writes[1]?.bytes?.buffer).not.toBe(bytes.buffer)
+})

@@ -52,3 +52,44 @@ it('a peer with data never becomes a newcomer, and a side without newcomers need
   expect([rollCall.isNewcomer('b'), rollCall.admit('b', 0)]).toEqual([false, false])
   expect(rollCall.takeAttendance(peers, () => true)).toBe(false)
 })
+
+it("a rewritten record does not count toward a table's size", () => {
+  const table = Table.detached({ read: () => ({ value: true, shared: true }) }, undefined)
+  for (const sequence of [2, 3]) {
+    const operation = sizeRecord({ nodes: 2, stored: at(1) })
+    table.apply({ version: at(sequence), at: 0, client: '', request: 0, floor: 0, operation })
+  }
+
+  expect([table.size, table.bytes]).toEqual([0, 0])
+})
+
+it.each([
+  [['x', 'y'], false],
+  [['x', 'y', 'z'], true],
+])('a side of two is outnumbered only by a larger one: %j', (absent, isOutnumbered) => {
+  const rollCall = new RollCall()
+  rollCall.takeAttendance(['b', ...absent], (peer) => peer === 'b')
+  rollCall.emptyNodeJoined('new', 0)
+
+  expect(rollCall.isNewcomer('new')).toBe(isOutnumbered)
+})
+
+it('a newcomer stays one when attendance is taken again, and does not count as absent', () => {
+  const rollCall = new RollCall()
+  rollCall.takeAttendance(['x', 'y'], () => false)
+  rollCall.emptyNodeJoined('new', 0)
+  rollCall.takeAttendance(['x', 'y', 'new'], () => false)
+
+  expect(rollCall.isNewcomer('new')).toBe(true)
+  expect(rollCall.takeAttendance(['x', 'y', 'new'], (peer) => peer !== 'new')).toBe(true)
+})
+
+it('a request is counted only after a change of followers, and a complete count is final', () => {
+  const rollCall = new RollCall()
+  const followers = new Map([['b', { matchIndex: 5 }]])
+  expect(rollCall.requestAppended(at(4))).toBe(false)
+  rollCall.restart(at(5))
+  rollCall.count(followers, 5, true)
+
+  expect(rollCall.count(followers.set('c', { matchIndex: 5 }), 5, true)).toBeUndefined()
+})

@@ -127,3 +127,60 @@ it('the snapshot from which changes are reported is closed afterwards', () => {
   table.announce('a')
   expect(close).toHaveBeenCalledOnce()
 })
+
+it('a value has expiry times only if it was written with a TTL', () => {
+  const { table, apply } = setUp()
+  const lifetimes = [undefined, 10].map((ttl) => {
+    apply(put('k', { ttl, stale: 5 }))
+    return table.read('k')?.lifetime
+  })
+  expect(lifetimes).toEqual([
+    { staleAt: undefined, expiresAt: undefined },
+    { staleAt: 10, expiresAt: 15 },
+  ])
+})
+
+it('an expiry skips the values that have been replaced, and removes the rest', () => {
+  const { table, apply } = setUp()
+  for (const key of ['replaced', 'old', 'replaced']) apply(put(key))
+  apply({
+    kind: 'expire',
+    expired: [
+      { key: 'replaced', version: at('1a:1') },
+      { key: 'old', version: at('1a:2') },
+    ],
+  })
+  expect(table.values()).toMatchObject([{ key: 'replaced' }])
+})
+
+it.each([
+  ['1a:1', undefined, 2],
+  ['1a:9', { key: 'k', current: at('1a:1') }, 1],
+])('a batch takes effect only if every expected version matches: %s', (expected, refused, size) => {
+  const { table, apply } = setUp()
+  apply(put('k'))
+  const writes = [put('plain'), put('k', { expected: at(expected) })].flatMap((it) =>
+    it.kind === 'write' ? it.writes : [],
+  )
+  expect([apply({ kind: 'write', writes })?.refused, table.size]).toEqual([refused, size])
+})
+
+it('a merge can delete a key', () => {
+  const { table, apply, changes } = setUp()
+  apply(put('k'))
+  apply({
+    ...MERGE,
+    writes: [{ key: 'k', bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }],
+  })
+  expect([table.size, changes.at(-1)]).toMatchObject([0, { cause: 'merge', entry: undefined }])
+})
+
+it.each([false, true])(
+  'an equal version is a change only in a snapshot of an unrelated history (%s)',
+  (isUnrelated) => {
+    const [own, other] = [setUp(), setUp()]
+    for (const { apply } of [own, other]) apply(put('k'))
+    own.table.install(other.table.state(), isUnrelated)
+    expect(own.replaced.flat().includes('k')).toBe(isUnrelated)
+  },
+)

@@ -244,3 +244,42 @@ it.each<[string, Pick<Request, 'operation' | 'fence'>, boolean, boolean]>([
 ])('whether %s depends on earlier writes, and whether it is exempt from `lag`', (_name, request, ...expected) => {
   expect([isConditional(request), isLagExempt(request)]).toEqual(expected)
 })
+
+it('a write that a snapshot lacks is still sent, and giving up on a finished one does nothing', () => {
+  const { requests, submit } = setUp()
+  submit(2)
+  requests.tableReplaced(version, () => undefined)
+  requests.forget(1)
+  expect(numbersOf(requests.takeWrites(false))).toEqual([2])
+})
+
+it.each([
+  ['was sent to only this leader', false, 'ERR_LIMIT'],
+  ['was sent to the leader before the last', true, 'ERR_NO_LOADER'],
+])('a refusal is final only if no earlier leader had the write: it %s', (_name, wasSent, code) => {
+  const { requests, actions, submit } = setUp()
+  submit(1)
+  if (wasSent) numbersOf(requests.takeWrites(false))
+  for (let i = 0; i < 2; i++) requests.leaderChanged()
+  numbersOf(requests.takeWrites(false))
+  requests.answered({ kind: 'refused', request: 1, code: 'ERR_LIMIT', message: '' })
+  expect(actions).toMatchObject([{ code }])
+})
+
+it('a value that has arrived is reported, although an earlier request still waits for its value', () => {
+  const { requests, actions } = setUp()
+  for (const [request, awaited] of [
+    [1, new Version(1, 'a', 9)],
+    [2, version],
+  ] as const) {
+    requests.requestLease({ ...LEASE, request })
+    requests.answered({ kind: 'lease-answer', request, answer: { kind: 'value', version: awaited } })
+  }
+  requests.settle(() => 1, version)
+  expect(actions).toMatchObject([{ kind: 'lease', request: 2 }])
+})
+
+it('one conditional write makes a whole batch exempt from `lag`', () => {
+  const writes = [put('x'), put('y', { expected: 'absent' })].flatMap((it) => (it.kind === 'write' ? it.writes : []))
+  expect(isLagExempt({ operation: { kind: 'write', writes } })).toBe(true)
+})

@@ -137,7 +137,8 @@ it.each([true, false])(
     table.open(0)
     expect(told().sort()).toEqual([...new Array(10).fill('a granted'), 'a refused'])
     table.end('a', 1, undefined, 0)
-    expect(told()).toEqual([])
+    ask('b', { key: 'k1' })
+    expect(told()).toEqual(['b granted'])
   },
 )
 
@@ -146,4 +147,12 @@ it('an expiry does not void a computed value', () => {
   ask('a')
   table.screen('b', undefined, { kind: 'expire', expired: [{ key: 'k', version: at('1a:1') }] })
   expect(table.screen('a', 1, put('k'))).toEqual(put('k'))
+})
+
+it('a deletion voids a computed value wherever it is in a batch', () => {
+  const { table, ask } = setUp()
+  ask('a')
+  const batch = [put('other'), put('another', { bytes: undefined }), put('k', { bytes: undefined })]
+  table.screen('b', undefined, { kind: 'write', writes: batch.flatMap((it) => (it.kind === 'write' ? it.writes : [])) })
+  expect(table.screen('a', 1, put('k'))).toEqual(put('k', { expected: NO_VERSION }))
 })

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import type { LeaderComparison } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import { Log, type LogEntry } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { NO_JOIN } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
@@ -38,11 +39,12 @@ function setUp(joinId = 1) {
   return { follower, grow, send, delay }
 }
 
-/** A snapshot up to entry 10, in which each value fills a part. */
-function snapshotOf(parts: number): Snapshot {
-  const values = Array.from({ length: parts }, (_, i) => [`k${i}`, { size: 64 * 1024 } as StoredEntry] as const)
-  return new Snapshot(1, new Map(values), at('1a:10'), [], [], () => {})
+/** Each of these values fills a part of a snapshot. */
+function valuesOf(parts: number): Map<string, StoredEntry> {
+  return new Map(Array.from({ length: parts }, (_, i) => [`k${i}`, { size: 64 * 1024 } as StoredEntry]))
 }
+
+const snapshotOf = (parts: number) => new Snapshot(1, valuesOf(parts), at('1a:10'), [], [], () => {})
 
 describe('with `lag`, a message', () => {
   it('waits for the rest of the lag, unless less than a millisecond is left', () => {
@@ -54,7 +56,7 @@ describe('with `lag`, a message', () => {
   it.each<[string, (follower: FollowerProgress) => void]>([
     ["has the follower's own write", (follower) => follower.requested(11, false)],
     ['needs an acknowledgment', (follower) => follower.awaitReply(11)],
-    ['is a probe', (follower) => follower.mismatched(5, 0)],
+    ['is a probe', (follower) => follower.mismatched(10, 0)],
     ['is part of a snapshot', (follower) => follower.sendSnapshot({ snapshot: snapshotOf(1) })],
   ])('does not wait if it %s', (_name, prepare) => {
     const { follower, grow, delay } = setUp()
@@ -236,4 +238,39 @@ it('the log has been sent as far as the slowest follower has been sent it', () =
   expect(followers.sentIndex).toBe(3)
   followers.clear()
   expect(followers.sentIndex).toBe(Number.POSITIVE_INFINITY)
+})
+
+it.each<[string, LeaderComparison['result'], string, number]>([
+  ['only the differences, each once', valuesOf(6), 'differences', 6],
+  ['the whole table, if it has failed', 'checksum', 'snapshot', 9],
+])('after a comparison, a follower is sent %s', (_name, result, kind, count) => {
+  const { follower, send } = setUp()
+  const comparison = { advance() {}, result: undefined } as LeaderComparison
+  follower.sendSnapshot({ snapshot: snapshotOf(9), comparison })
+  expect(send()).toEqual([])
+
+  comparison.result = result
+  const parts = [send(), send(), send()].flat()
+  expect([parts[0]?.kind, parts.filter(({ entries }) => entries.length > 0).length]).toEqual([kind, count])
+})
+
+it('a rejection that answers no probe never causes a snapshot', () => {
+  const { follower, send } = setUp()
+  follower.mismatched(11, 0)
+  expect(send()).toMatchObject([{ kind: 'append' }])
+})
+
+it('a member infers a commit from an empty append too, and is sent none just to that end', () => {
+  const { follower, grow, send } = setUp(NO_JOIN)
+  grow()
+  follower.requested(11, false)
+  send()
+  follower.commitIfStored = 11
+  expect([send(), send({}, true), send({ commitIndex: 11 })].map(({ length }) => length)).toEqual([0, 1, 0])
+})
+
+it("further requests for an acknowledgment do not postpone a silent follower's deadline", () => {
+  const { follower, send } = setUp()
+  for (const sentAt of [0, 90]) send({ sentAt }, true)
+  expect(follower.checkAckTimeout(100, 100)).toBe(true)
 })

@@ -1,4 +1,8 @@
 // What a replica does without being asked: eviction, expiry, trimming its log, and slowing down when it is idle.
+
+import { setImmediate } from 'node:timers/promises'
+import { setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
 import {
   ephemeralLifetime,
@@ -8,6 +12,7 @@ import {
 import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/voter.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
+import { startLeader as startOpenLeader } from '../open/driven-node.ts'
 import { append, appended, entries, put } from '../peer-messages.ts'
 import { type DrivenVoter, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
@@ -56,7 +61,7 @@ describe('in a cache,', () => {
     expect(readAndReport()).toEqual([])
   })
 
-  it('a new leader indexes a large table over several turns, and then evicts what exceeds the limit', () => {
+  it('a new leader evicts what exceeds the limit once it has indexed a large table', () => {
     const a = startFollower(putMany(10_001), { cache: { ...CACHE, maxEntries: 10_000, maxBytes: 1e9 } })
     a.tick(6000)
     a.receive('b', vote('2a', { preVote: true }))
@@ -135,4 +140,50 @@ it("a replica's log does not keep the message of an applied value in memory", ()
   const { replica } = startFollower(put('k', { bytes: new Uint8Array(100_000).subarray(0, 5000) }))
   const { operation } = replica.log.entry(4) as LogEntry
   expect(operation.kind === 'write' && operation.writes[0]?.bytes).toBe(replica.read('k')?.bytes)
+})
+
+it('a leader does not keep the message of an applied value in memory either', async () => {
+  const a = startLeader()
+  const submit = () => {
+    const message = new Uint8Array(100_000)
+    a.submit(put('k', { bytes: message.subarray(0, 5000) }))
+    return new WeakRef(message.buffer)
+  }
+  const message = submit()
+  commit(a)
+
+  // A weak reference keeps its target until the current job has ended.
+  await setImmediate()
+  setFlagsFromString('--expose-gc')
+  runInNewContext('gc')()
+  expect([message.deref() === undefined, a.replica.table.size]).toEqual([true, 1])
+})
+
+it('a new leader indexes at most 10,000 values in one turn', () => {
+  const a = startFollower(putMany(10_001))
+  a.tick(6000)
+  a.receive('b', vote('2a', { preVote: true }))
+  a.replica.receive('b', vote('2a'), a.now)
+  expect(a.replica.busy).toBe(true)
+  a.flush()
+  expect(a.replica.busy).toBe(false)
+})
+
+it('a backlog of expired values waits during a handover, so that the successor can catch up', () => {
+  const a = startOpenLeader()
+  a.submit(putMany(4001, 100))
+  a.now += 100
+  a.replica.tick(a.now)
+  a.replica.isSealed = true
+  a.flush()
+  expect([a.replica.table.size, a.replica.busy]).toEqual([1, false])
+})
+
+it('a replica trims no entry that its disk has yet to save', () => {
+  const a = startFollower(put('k'), { bounds: { entries: 0, bytes: 0 } })
+  a.isDiskSlow = true
+  a.receive('b', append('1b', '1b:4', { entries: entries('1b:5', '1b:6'), commitIndex: 6 }))
+  expect([a.replica.table.lastApplied.sequence, a.replica.log.base.sequence]).toEqual([6, 4])
+  a.completeSave()
+  expect(a.replica.log.base.sequence).toBe(6)
 })

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { ephemeralLifetime, type Increment } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseRequest, Request, Submit } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { keepExpiryMarkers } from '../../../../../src/engines/embedded/replication/replica/relative-writes.ts'
@@ -6,6 +6,7 @@ import { decode, encode } from '../../../../../src/erlang/term/index.ts'
 import type { Put } from '../../../../../src/store/engine/engine.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
+import * as open from '../open/driven-node.ts'
 import { append, appended, at, entries, put } from '../peer-messages.ts'
 import { type DrivenVoter, hello, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
@@ -303,4 +304,72 @@ describe('with `lag`, a non-member', () => {
     expect(sentToReader([...a.tick(100), ...commit(a)])).toEqual([])
     expect(sentToReader([...a.submit(put('owned', { bytes: undefined })), ...commit(a)])).toEqual([7, 8])
   })
+})
+
+it('the lease for a refresh expects the version that it replaces', () => {
+  const a = startLeader()
+  a.submit(put('k'))
+  commit(a)
+  const sent = a.receive('b', { ...LEASE, newerThan: at('2a:5') })
+  expect(only('lease-answer', sent)).toMatchObject([{ answer: { kind: 'granted', expected: at('2a:5') } }])
+})
+
+it('a leader that steps down stops its snapshots, and forgets the owners of values', () => {
+  const a = startLeader({ bounds: { entries: 0, bytes: 0 } })
+  for (let key = 0; key < 20; key++) a.submit(put(`k${key}`, { bytes: new Uint8Array(70_000) }))
+  a.submit(put('owned', ephemeralLifetime(ownerId('x#1'))))
+  commit(a)
+  const snapshots = vi.spyOn(a.replica.table, 'snapshot')
+  a.receive('c', appended(0, a.now, { matchIndex: undefined }))
+  const state = () => [snapshots.mock.results[0]?.value.done, a.replica.owners.hasAbsentOwners]
+  expect(state()).toEqual([false, true])
+  a.receive('b', append('3b', '2a:25'))
+  expect(state()).toEqual([true, false])
+})
+
+it('a leader ignores the writes and lease requests of a node that does not follow it', () => {
+  const a = open.startLeader()
+  const { last } = a.replica.log
+  open.greet(a, 'x')
+  const sent = [...a.receive('x', submit({ client: 'x#1' })), ...a.receive('x', LEASE)]
+  expect([sent, a.replica.log.last]).toEqual([[], last])
+})
+
+it('a consistent read on the leader asks the followers at once, rather than with the next heartbeat', () => {
+  const a = startLeader()
+  expect(a.replica.readIndexFor('a', {})).toBeUndefined()
+  expect(only('append', a.flush())).toContainEqual(expect.objectContaining({ canWait: false }))
+})
+
+it('a follower whose message can wait does not hold up the others', () => {
+  const a = startLeader({ lag: 5000 })
+  a.receive('x', hello('x', ['a', 'b', 'c']))
+  a.receive('x', appended(4, a.now))
+  // The node with the latest request is served first.
+  a.receive('x', submit({ client: 'x#1' }))
+  commit(a)
+  expect(
+    only('append', a.submit(put('k')))
+      .map(({ to }) => to)
+      .sort(),
+  ).toEqual(['b', 'c'])
+})
+
+it('without members, one write to all nodes in a turn makes every follower reply', () => {
+  const a = open.startEmptyLeader(['b', 'c', 'd', 'e'], { durable: false })
+  // The first request after a change of followers is acknowledged by all of them in any case.
+  a.submit(put('first'))
+  for (const peer of a.replica.nodes) open.acknowledge(a, peer)
+  a.replica.requests.submit(2, put('x'), { durability: 'all' })
+  expect(only('append', a.submit(put('y'))).map(({ canWait }) => canWait)).toEqual([false, false, false, false])
+})
+
+it('a leader that may not accept writes has no housekeeping to do, so it lets its event loop rest', () => {
+  const cache = { maxEntries: 0, maxBytes: 0, isExempt: () => false }
+  const a = startVoter({ loader: ['c'], cache })
+  const written = entries('1b:4').map((entry) => ({ ...entry, operation: put('k') }))
+  a.receive('b', append('1b', '1b:3', { entries: written, commitIndex: 4 }))
+  a.tick(12_000)
+  for (const preVote of [true, false]) a.receive('b', vote('2a', { preVote }))
+  expect([a.replica.log.last, a.replica.busy]).toEqual([at('2a:5'), false])
 })

@@ -9,6 +9,7 @@ import { sizeRecord } from '../../../../../src/engines/embedded/replication/log/
 import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
+import { type DrivenNode, startNode, startFollower as startOpenFollower } from '../open/driven-node.ts'
 import { append, appended, at, entries, put, snapshot } from '../peer-messages.ts'
 import { type DrivenVoter, hello, startLeader, startVoter } from '../raft/driven-voter.ts'
 
@@ -288,4 +289,102 @@ it('a follower sends the end of a lease only if its leader knows of that lease',
   })
   a.replica.endLease(1, undefined, a.now)
   expect(a.flush()).toEqual([])
+})
+
+it.each<[string, (replica: DrivenVoter['replica'], now: number) => void]>([
+  ['a message', (replica, now) => replica.receive('c', { kind: 'used', keys: [] }, now)],
+  ['a disconnection', (replica, now) => replica.peerDown('c', now)],
+  ['a completed save', (replica, now) => replica.saved(0, now)],
+  ['a disk fault', (replica, now) => replica.diskFailed(now)],
+  ['a rewrite of the disk', (replica, now) => replica.saveSnapshot(now)],
+  ['the end of a lease', (replica, now) => replica.endLease(1, undefined, now)],
+])('%s is handled at its own time, and not at that of the last tick', (_name, handle) => {
+  const { replica } = startFollower()
+  handle(replica, 100)
+  expect(replica.now).toBe(100)
+})
+
+describe('a `local` write on a follower without members', () => {
+  function applyOwnWrite(a: DrivenNode) {
+    const own = entries('1b:4').map((it) => ({ ...it, client: 'a#1', request: 1, operation: put('k') }))
+    return a.receive('b', append('1b', '1b:3', { entries: own, commitIndex: 3 }))
+  }
+
+  it.each([
+    ['is acknowledged once it is applied', false, ['1 settled']],
+    ['waits for a majority if the disk has failed', true, []],
+  ])('%s', (_name, hasFailed, outcomes) => {
+    const a = startOpenFollower()
+    a.submit(put('k'), { durability: 'local' })
+    if (hasFailed) a.failDisk()
+    applyOwnWrite(a)
+    expect(a.outcomes).toEqual(outcomes)
+  })
+
+  it('makes room for the next write in the same turn', () => {
+    const a = startOpenFollower({ limits: { requests: 2, requestBytes: 1 << 20, leases: 1 } })
+    a.isDiskSlow = true
+    for (const key of ['k', 'next']) a.submit(put(key), { durability: 'local' })
+    expect(only('submit', applyOwnWrite(a))).toMatchObject([{ requests: [{ request: 2 }] }])
+  })
+})
+
+it('a late save does not end a disk fault, and a second fault is not announced again', () => {
+  for (const a of [startFollower(), startOpenFollower()]) {
+    a.failDisk()
+    a.replica.saved(1, a.now)
+    expect([a.flush(), a.failDisk()]).toEqual([[], []])
+  }
+})
+
+it('a lease that ends while there is no leader is not reported to anyone', () => {
+  const a = startFollower()
+  a.replica.requests.requestLease({
+    kind: 'lease-request',
+    request: 1,
+    key: 'k',
+    hold: 1,
+    newerThan: undefined,
+    wait: true,
+  })
+  a.flush()
+  a.receive('b', { kind: 'lease-answer', request: 1, answer: { kind: 'granted', expected: 'absent' } })
+  a.disconnect('b')
+  a.replica.endLease(1, undefined, a.now)
+  expect(a.flush()).toEqual([])
+})
+
+it('a write fails with the reason if no node in the `loader` option is connected', () => {
+  const a = startNode({ loader: ['x', 'y'] })
+  a.wait(2000)
+  a.submit(put('k'))
+  expect(a.actions.at(-1)).toMatchObject({
+    code: 'ERR_NO_LOADER',
+    message: 'no node that can be loader is connected: x, y',
+  })
+})
+
+it('a hello is answered only on request, and the answer asks for none', () => {
+  const a = startFollower()
+  const answers = [false, true].map((wantsReply) =>
+    only('hello', a.receive('c', { ...hello('c', MEMBERS), wantsReply })),
+  )
+  expect(answers).toMatchObject([[], [{ wantsReply: false }]])
+})
+
+it('a leader starts replicating to the new process of a follower', () => {
+  const a = startLeader()
+  expect(only('append', a.receive('c', { ...hello('c', MEMBERS), client: 'c#2' }))).toMatchObject([{ to: 'c' }])
+})
+
+const MERGE: Operation = { kind: 'merge', writes: [], discarded: [], vector: [at('1x:7')], sessions: [] }
+
+it.each([
+  ['a merge', append('1b', '1b:3', { entries: entries('1b:4').map((it) => ({ ...it, operation: MERGE })) })],
+  ['a snapshot', snapshot('1b', '1b:9', { joinId: 1, last: { vector: [at('1b:9'), at('1x:7')], sessions: [] } })],
+])('a replica without members remembers which writes its side had seen before %s', (_name, message) => {
+  const a = startOpenFollower()
+  a.receive('b', message)
+  a.replica.sendHistory('c', [])
+  expect(only('merge-history', a.flush())).toContainEqual(expect.objectContaining({ vector: [{ ...at('1b:3') }] }))
 })

@@ -79,3 +79,10 @@ it('keeps no write once the table has applied it', () => {
   speculative.applied(entry)
   expect(speculative.read('k')).toBe(table.read('k'))
 })
+
+it('an inherited duplicate does not hide the entries after it', () => {
+  const speculative = new SpeculativeTable(Table.detached(reader, undefined))
+  const origin = { at: 0, client: 'c', floor: 1, operation: put('k') }
+  speculative.lead([1, 1, 2].map((request, i) => ({ ...origin, version: new Version(1, 'a', i + 1), request })))
+  expect(speculative.read('k')?.version.sequence).toBe(3)
+})

@@ -26,13 +26,14 @@ function startFrom(self: string, lastIncluded: string, values: StoredEntry[]): D
 }
 
 it('a follower whose entries were trimmed receives only the differences, as long as both sides run while they are busy', () => {
-  const shared = Array.from({ length: 6 }, (_, i) => stored(`same${i}`, '1b:1'))
+  const shared = Array.from({ length: 60 }, (_, i) => stored(`same${i}`, '1b:1'))
   const a = startFrom('a', '1b:9', [...shared, stored('changed', '1b:8'), stored('added', '1b:9')])
   const c = startFrom('c', '1b:3', [...shared, stored('changed', '1b:2'), stored('deleted', '1b:3')])
   a.tick(3000)
   let toFollower = [true, false].flatMap((preVote) => a.receive('b', vote('2a', { preVote })))
 
   const parts: string[][] = []
+  let wasTransferring = false
   const whileBusy = (driver: DrivenVoter) => {
     const sent: ReturnType<DrivenVoter['flush']> = []
     for (let turn = 0; turn < 100 && driver.replica.busy; turn++) sent.push(...driver.flush())
@@ -41,6 +42,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
   for (let round = 0; round < 20; round++) {
     parts.push(...only('differences', toFollower).map(({ entries }) => entries.map(({ key }) => key)))
     const replies = [...toFollower.flatMap((it) => (it.to === 'c' ? c.receive('a', it) : [])), ...whileBusy(c)]
+    if (c.replica.isTransferringState) wasTransferring = true
     // A reply to an earlier comparison must not end this one.
     const stale = a.receive('c', { kind: 'compare-reply', id: 99, step: { kind: 'abandon', reason: 'interrupted' } })
     toFollower = [...stale, ...replies.flatMap((it) => (it.to === 'a' ? a.receive('c', it) : [])), ...whileBusy(a)]
@@ -52,6 +54,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
       .map(({ key, version }) => `${key} ${version}`)
       .sort()
   expect([parts, contents(c)]).toEqual([[['changed', 'added']], contents(a)])
+  expect([wasTransferring, c.replica.isTransferringState]).toEqual([true, false])
 })
 
 it('a snapshot is announced with its sender, and keeps the later entries that the follower has acknowledged', () => {
@@ -98,4 +101,18 @@ it('a disk needs the full state once the log has been trimmed beyond what it has
   a.failDisk()
   a.receive('b', append('1b', '1b:3', { entries: entries('1b:4', '1b:5', '1b:6'), commitIndex: 6 }))
   expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+})
+
+it('a disk that has never saved an entry needs the full state', () => {
+  const a = new Driver(new VoterReplica({ ...OPTIONS, members: MEMBERS }))
+  a.failDisk()
+  expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+})
+
+it('a joining node without members agrees to compare its table', () => {
+  const a = startJoining()
+  a.replica.table.load({ ...a.replica.table.state(), entries: new Map([['k', stored('k', '1b:3')]]) })
+  const step = { kind: 'start', vector: [], seed: 0, isForMerge: false } as const
+  const [reply] = only('compare-reply', a.receive('b', { kind: 'compare', term: term('1b'), joinId: 1, id: 1, step }))
+  expect(reply?.step.kind).toBe('accept')
 })
