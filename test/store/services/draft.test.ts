@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import type { Term } from '../../../src/erlang/term/index.ts'
 import { Draft } from '../../../src/store/services/draft.ts'
@@ -30,6 +31,9 @@ describe('a rollback', () => {
     const { draft, start } = draftOver()
     draft.rollBack(start(() => [10, 20].map((size) => draft.set('key', 'failed', size))))
     expect([draft.read('key'), draft.count, draft.size]).toEqual(['stored', 0, 0])
+
+    draft.rollBack(start(() => draft.set('key', 'failed again')))
+    expect([draft.read('key'), draft.count]).toEqual(['stored', 0])
   })
 
   it("restores an earlier call's pending change, with its size", () => {
@@ -70,6 +74,7 @@ describe('a rollback', () => {
     draft.finish(start(() => draft.set('unrelated', 1)))
 
     expect(draft.rollBack(failed)).toEqual([reader, indirect])
+    expect([failed, reader, indirect].map(({ isInvalid }) => isInvalid)).toEqual([false, true, true])
     expect(commit()).toEqual({ unrelated: 1 })
   })
 
@@ -120,4 +125,34 @@ describe('the size limit of a write', () => {
     for (const call of [large, other]) expect(() => draft.set('other', 1, 40 * MIB, call)).toThrow('at most')
     expect([large.wasCrowdedOut, other.wasCrowdedOut]).toEqual([false, true])
   })
+})
+
+describe('a call that has read an unfinished change', () => {
+  it('becomes final with the next write, if it has finished', () => {
+    const { commit, draft, start } = draftOver()
+    start(() => draft.set('key', 'unfinished'))
+    const reader = start(() => draft.read('key'))
+    draft.finish(reader)
+    expect(reader.outcome).toBe('open')
+    commit()
+    expect(reader.outcome).toBe('final')
+  })
+
+  it('no longer depends on that change after a write', () => {
+    const { commit, draft, start } = draftOver()
+    const writer = start(() => draft.set('key', 'unfinished'))
+    const reader = start(() => draft.read('key'))
+    commit()
+    expect(draft.rollBack(writer)).toEqual([])
+    draft.finish(reader)
+    expect(reader.outcome).toBe('final')
+  })
+})
+
+it.for(['finish', 'rollBack'] as const)("does not attribute a handler's timer to its call after %s()", async (end) => {
+  const { draft } = draftOver()
+  const call = new Transaction()
+  const attributed = draft.run(call, () => setImmediate().then(() => draft.transaction))
+  draft[end](call)
+  expect(await attributed).toBeUndefined()
 })

@@ -102,3 +102,7 @@ describe('replies', () => {
     expect(await sent()).toEqual([])
   })
 })
+
+it('keeps serving while its node leaves, because the instance keeps its role until then', () => {
+  expect(serviceEndpoint().endpoint.process.servesWhileLeaving).toBe(true)
+})

@@ -51,6 +51,7 @@ describe('a change set', () => {
   it('is delivered once, when it is sealed, and is then removed', () => {
     const { clock, delivery, merged, setAside, store } = mergeDelivery()
     setAside(1, 'a', false)
+    expect(delivery.isPending).toBe(true)
     delivery.start()
     expect([merged, delivery.isPending]).toEqual([[], true])
 

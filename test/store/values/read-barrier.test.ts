@@ -222,5 +222,7 @@ describe('a batch of strict reads', () => {
 
     expect(requests[0]?.signal.aborted).toBe(true)
     expect(await fallbackDelay()).toBe(1000)
+    // The next outage keeps a request open too.
+    expect(requests[2]?.signal.aborted).toBe(false)
   })
 })

@@ -122,3 +122,11 @@ describe('a value that has to be fetched', () => {
     expect([await events, fetches[0]?.signal.aborted]).toEqual([['done'], true])
   })
 })
+
+it('drops the rest of its snapshot when the loop exits', async () => {
+  const { watch, write } = watchedTable()
+  for (const key of 'ab') write(key, 'value')
+  const watched = watch()
+  for await (const _ of watched) break
+  expect(await read(watched, 1)).toEqual(['done'])
+})

@@ -35,6 +35,7 @@ function manualGateway() {
       onChange: () => {},
       take: () => (messages-- > 0 ? 'message' : undefined),
       send: vi.fn(),
+      close: (status: CloseStatus): void => socket.abort(status),
       abort(status: CloseStatus): void {
         socket.status ??= status
         socket.onChange()
@@ -132,6 +133,19 @@ describe('a channel', () => {
     expect(inFlight.map(({ args }) => args[2])).toEqual([false])
   })
 
+  it('follows an instance with a lower fence that has survived a partition, and reports the frames that it dropped', async () => {
+    const { answer, connect, frame, inFlight } = manualGateway()
+    const socket = connect()
+    await answer()
+    frame(2, 0, 1)
+    frame(1, 0, 1)
+    await answer()
+    expect(inFlight.map(({ args }) => args[2])).toEqual([true])
+
+    frame(1, 1, 2)
+    expect(socket.send).toHaveBeenCalledTimes(2)
+  })
+
   it('drops the frames of an instance that has been replaced', () => {
     const { connect, frame } = manualGateway()
     const socket = connect()
@@ -149,4 +163,11 @@ it('runs at most 256 syncs at once, and starts the others as those end', async (
   expect(inFlight).toHaveLength(256)
   await answer()
   expect(inFlight).toHaveLength(4)
+})
+
+it('closes its sockets when it is closed, and any that connect later', () => {
+  const { connect, gateway } = manualGateway()
+  const early = connect()
+  gateway.close()
+  expect([early.status, connect().status]).toEqual([CLOSE.leaving, CLOSE.leaving])
 })
