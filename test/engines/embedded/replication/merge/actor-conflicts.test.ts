@@ -50,6 +50,7 @@ describe.each(['smaller', 'larger'])('when the %s side leads the merge', (leader
     ['an older actor whose keys have arrived before its record', { [KEY]: 1 }, changed, record('new', [5, 0])],
     ['an actor that the other side does not have', {}, stored, { other: 1 }],
     ['a claim on an actor that the other side does not have', {}, record(undefined), { other: 1 }],
+    ['a claim that has changed nothing', {}, touched(record(undefined), 'none'), { other: 1 }],
     ['a successor against a read of the deleted actor', plain, record('next', [9, 0]), touched(plain, 'none')],
     [
       'a successor with storage against a change of the deleted actor',

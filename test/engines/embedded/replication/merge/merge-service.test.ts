@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { decode, encode } from '../../../../../src/erlang/term/index.ts'
-import { INCOMPLETE_HEAD, isIncomplete } from '../../../../../src/store/engine/service-history.ts'
+import { Branches, INCOMPLETE_HEAD, isIncomplete } from '../../../../../src/store/engine/service-history.ts'
 import {
   BRANCHES,
   CREATED,
@@ -80,8 +80,6 @@ describe.each([
     loser.grow()
     heal()
     expect([stateOf(own), setAside(own)]).toEqual([{ kept: 0, x: 1 }, []])
-    // Even an empty set of changes would call the service's `merge` method.
-    expect([...own.table.entries()].filter(([key]) => key.startsWith(SET_ASIDE_PREFIX))).toEqual([])
   })
 
   it('if one instance wrote on both sides, its later state wins, and the resent write is not set aside', () => {
@@ -144,7 +142,7 @@ describe.each([
   })
 })
 
-it('a write that an earlier merge has set aside does not count as deleted in the next one', () => {
+it('a write that an earlier merge has set aside does not count as deleted in the next one, but a real deletion does', () => {
   const [a, b, c] = [new Side('a', 2, SHARED), new Side('b', 2, SHARED), new Side('a', 2, SHARED)]
   // c splits off from a after this write.
   for (const side of [a, c]) side.apply(change('second', 1, { order: 1 }))
@@ -152,10 +150,11 @@ it('a write that an earlier merge has set aside does not count as deleted in the
   b.merge(a)
   expect(setAside(b)).toEqual(['order=1'])
 
+  b.apply(change('third', 2, { removed: undefined }))
   c.apply(change('second', 2, { z: 3 }))
   c.merge(b)
   expect(stateOf(c)).toEqual({ kept: 0, removed: 0, order: 1, z: 3 })
-  expect(setAside(c)).toEqual(['order=1', 'y=2'])
+  expect(setAside(c)).toEqual(['delete removed', 'order=1', 'y=2'])
 })
 
 it('a side that is not trusted with a service cannot replace its state', () => {
@@ -249,5 +248,19 @@ it.each(['ahead', 'behind'])(
     c.apply(change('second', 2, { z: 3 }))
     c.merge(d)
     expect(setAside(c)).toEqual(['order=1', 'y=3'])
+  },
+)
+
+it.each(['own', 'theirs'] as const)(
+  "a replacement in several operations records the losers' writes as branches (%s has merged before)",
+  (merged) => {
+    const sides = { own: new Side('a', 2, SHARED), theirs: new Side('b', 2, SHARED), third: new Side('c', 2, SHARED) }
+    const writes = Object.entries(sides).map(([name, side]) => side.apply(change(name, 1, { [name]: 1 })))
+    sides[merged].merge(sides.third)
+    sides.theirs.grow()
+    sides.own.merge(sides.theirs)
+
+    const branches = Branches.read(sides.own.table.read(PREFIX + BRANCHES)?.bytes)
+    expect(writes.map((version) => branches.has(version))).toEqual([true, false, true])
   },
 )

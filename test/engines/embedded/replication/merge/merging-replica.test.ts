@@ -139,6 +139,15 @@ describe('a node that uploads its state', () => {
   })
 })
 
+it('a node that compares its table for a merge is transferring its state', () => {
+  const a = startFollower()
+  appendTo(a, '1b', put('x'))
+  a.receive('b', { kind: 'leave' })
+  const step = { kind: 'start', vector: RIVAL, seed: 1, isForMerge: true } as const
+  a.receive('b', { kind: 'compare', term: term('2b'), id: 1, joinId: 2, step })
+  expect(a.replica.isTransferringState).toBe(true)
+})
+
 it('a follower remembers the other side of a merge, and tells a later leader that lacks it', () => {
   const a = startFollower()
   appendTo(a, '3b', merged({ vector: RIVAL }))

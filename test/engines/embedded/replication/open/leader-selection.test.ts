@@ -68,6 +68,13 @@ describe('a starting node', () => {
     expect(a.replica.role).toBe('alone')
   })
 
+  it('does not lead while it stands aside for a peer with a later log, which stands aside for a third node', () => {
+    const a = startNode({ loader: ['a', 'b', 'c'] })
+    greet(a, 'b', { hasData: false, rank: { kind: 'stale', position: 2 ** 50 } })
+    a.wait(500)
+    expect(a.replica.role).toBe('alone')
+  })
+
   it('trusts only a peer that has responded since it began to wait', () => {
     const a = startNode({ sources: PATIENT })
     greet(a, 'b')

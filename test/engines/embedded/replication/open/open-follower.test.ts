@@ -85,6 +85,7 @@ describe('a joining node', () => {
     a.tick(0)
     a.receive('b', snapshot('1b', '1b:9', { joinId: 1, last: undefined }))
     expect(a.replica.read('x')).toBeUndefined()
+    expect(only('leave', a.wait(250))).toEqual([])
 
     expect(only('join', a.receive('b', { kind: 'leave' }))).toEqual([])
     a.disconnect('b')
@@ -177,6 +178,13 @@ describe('a follower', () => {
     expect(only('join', a.receive('b', { kind: 'leave' }))).toMatchObject([{ to: 'b' }])
     expect(only('join', a.disconnect('b'))).toMatchObject([{ to: 'c' }])
     expect(rankOf(a)).toBe('stale')
+  })
+
+  it('misses no deletion if the same leader accepts it again', () => {
+    const a = startFollower()
+    a.receive('b', { kind: 'leave' })
+    a.receive('b', append('1b', '1b:3', { commitIndex: 3 }))
+    expect([a.replica.ready, a.replica.logGaps]).toEqual([true, 0])
   })
 
   it('stays stale until it has caught up with the commit index', () => {

@@ -71,6 +71,7 @@ describe('a new leader', () => {
     it('is not ready until then, even if it expects nobody', () => {
       const a = takeOver()
       a.disconnect('c')
+      greet(a, 'd', { hasData: false })
       expect(a.replica.ready).toBe(false)
       a.tick(100)
       expect(a.replica.ready).toBe(true)
@@ -290,6 +291,14 @@ describe('a leader', () => {
     expect(decodeHello(a.replica.hello(false)).rank.kind).toBe('stale')
   })
 
+  it('removes expired values', () => {
+    const a = startLeader()
+    a.submit(put('x', { ttl: 100 }))
+    expect(a.replica.table.size).toBe(1)
+    waitWithFollowers(a, 3000)
+    expect(a.replica.table.size).toBe(0)
+  })
+
   it('that is closing neither confirms reads nor removes expired values', () => {
     const a = startLeader()
     a.submit(put('x', { ttl: 100 }))
@@ -336,6 +345,15 @@ describe('a leader whose disk fails', () => {
       return only('snapshot', a.receive('b', join(version))).length
     }
     expect([sentTo('1b:2', true), sentTo('1b:3', true), sentTo('1b:2', false)]).toEqual([1, 0, 0])
+  })
+
+  it('does not resign while it has entries that it has not sent', () => {
+    const a = startLeader({ bounds: { entries: 100, bytes: 1 << 30 } })
+    const bytes = new Uint8Array(512 * 1024)
+    const sent = Array.from({ length: 48 }, (_, key) => a.submit(put(`${key}`, { bytes }), { durability: 'local' }))
+    expect(only('append', sent.at(-1) ?? [])).toEqual([])
+    a.failDisk()
+    expect([a.replica.table.size, a.replica.role]).toEqual([48, 'loader'])
   })
 
   it('appends no size record, which would be on no disk', () => {

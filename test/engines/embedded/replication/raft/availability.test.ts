@@ -62,6 +62,12 @@ describe('a follower', () => {
     expect(only('appended', a.repairDisk())).toEqual([])
   })
 
+  it('stays with its leader when another member disconnects', () => {
+    const a = startVoter()
+    a.receive('b', append('1b', '1b:3'))
+    expect(only('vote-request', without(a, 'c').wait(2000))).toEqual([])
+  })
+
   it('is not ready under a leader that accepts no writes', () => {
     const a = startVoter()
     a.receive('b', append('1b', '1b:3', { acceptsWrites: false }))
@@ -182,6 +188,15 @@ describe('a leader', () => {
     expect(a.replica.table.size).toBe(1)
     a.wait(2000, () => a.receive('b', appended(a.replica.log.last.sequence, a.now)))
     expect(a.replica.table.size).toBe(0)
+  })
+
+  it('acknowledges an `all` write when the last member has stored it', () => {
+    const a = startLeader()
+    a.submit(put('x'), { durability: 'all' })
+    a.receive('b', appended(5, a.now))
+    expect(a.outcomes).toEqual([])
+    a.receive('c', appended(5, a.now))
+    expect(a.outcomes).toEqual(['1 settled'])
   })
 
   it('refuses an `all` write at once if the disk of a member is not working', () => {
