@@ -46,7 +46,7 @@ describe.concurrent.each(Object.entries(targets))(
       await host(large)
       await add(large, 'first')
       for (const node of cluster.nodes.slice(1)) await host(node)
-      await small.store(STORE).ready({ nodes: 2 })
+      for (const node of [large, small]) await node.store(STORE).ready({ nodes: 2 })
       await add(small)
 
       cluster.partition([small], { silent: true })
@@ -111,6 +111,7 @@ describe.each(Object.entries(targets))('when links heal one at a time, a call to
       await host(node)
       await node.store(STORE).put(node.name, true, { durability: 'all' })
     }
+    for (const node of large) await node.store(STORE).ready()
     await add(small, 'first')
     for (const node of large) await add(node)
 
