@@ -1,0 +1,94 @@
+import { setImmediate } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
+import type { Commits } from '../../../src/engines/database/commits.ts'
+import type { Row } from '../../../src/engines/database/driver.ts'
+import { Reads } from '../../../src/engines/database/reads.ts'
+import type { Session } from '../../../src/engines/database/session.ts'
+import type { KeyRange } from '../../../src/store/engine/engine.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+
+const live = (key: string) => ({ key, version: 1, value: Buffer.from('1') }) as Row
+const expired = (key: string) => ({ key, version: 1 }) as Row
+
+/** The server gives the replies in turn. */
+function setUp(...replies: unknown[]) {
+  const requests: unknown[] = []
+  const writes = new Map<string, Promise<void>>()
+  const answer = async (request: unknown) => replies[requests.push(request) - 1]
+  const connection = {
+    get: (_: string, keys: string[]) => answer(keys),
+    ranges: (_: string, ranges: KeyRange[]) => answer(ranges),
+    scan: (_: string, _prefix: string, after: string | undefined) => answer(after),
+  }
+  const retry = (work: () => unknown) => work()
+  const session = {
+    context: { clock: new FakeClock(), terms: {}, options: { lease: 5000 } },
+    signal: new AbortController().signal,
+    ref: { store: 'shop' },
+    isRegistered: true,
+    renew: async () => {},
+    retry,
+    pool: { driver: {}, retry, request: (send: (it: unknown) => unknown) => send(connection) },
+  }
+  const commits = { pendingWrite: (key: string) => writes.get(key) }
+  return { reads: new Reads(session as unknown as Session, commits as unknown as Commits), requests, session, writes }
+}
+
+it.each(['resolve', 'reject'] as const)("a read waits for its key's pending write to %s", async (end) => {
+  const { reads, requests, writes } = setUp([], [live('a')])
+  const write = deferred()
+  writes.set('a', write.promise)
+  const read = reads.get('a')
+  await reads.get('b')
+  expect(requests).toEqual([['b']])
+
+  write[end](undefined)
+  expect((await read)?.value).toBe(1)
+})
+
+it('a read waits until earlier watches are registered', async () => {
+  const { reads, requests, session } = setUp([live('a')])
+  const heartbeat = deferred()
+  Object.assign(session, { isRegistered: false, renew: () => heartbeat.promise })
+  const read = reads.get('a')
+  await setImmediate()
+  expect(requests).toEqual([])
+
+  heartbeat.resolve()
+  expect((await read)?.value).toBe(1)
+})
+
+it('a group asks for each key once, and again for the keys that did not fit in the reply', async () => {
+  const { reads, requests } = setUp([live('a'), { ...live('b'), value: 0 }], [live('b')])
+  const entries = await Promise.all(['a', 'b', 'a', 'c'].map((key) => reads.get(key)))
+  expect(entries.map((entry) => entry?.value)).toEqual([1, 1, 1, undefined])
+  expect(requests).toEqual([['a', 'b', 'c'], ['b']])
+})
+
+it('a scan continues after the last row of each page, and omits expired rows and other prefixes', async () => {
+  const { reads, requests } = setUp([live('a1'), expired('a2')], [expired('a3')], [live('a4'), live('b')], [])
+  const keys: string[] = []
+  for await (const page of reads.scan('a', true)) keys.push(...page.map(([key]) => key))
+  expect(keys).toEqual(['a1', 'a4'])
+  expect(requests).toEqual([undefined, 'a2', 'a3', 'b'])
+})
+
+it.each([
+  [false, { start: 'm\0' }],
+  [true, { end: 'm' }],
+])('a range (reverse: %s) continues past a page of expired rows', async (reverse, next) => {
+  const { reads, requests } = setUp([[expired('m')]], [[live('k')]])
+  const range = { start: 'a', end: 'z', limit: 1, reverse } as KeyRange
+  expect((await reads.range(range)).map(([key]) => key)).toEqual(['k'])
+  expect(requests).toEqual([[range], [{ ...range, ...next }]])
+})
+
+it('ranges share a request only if they have the same limit and direction', async () => {
+  const { reads, requests } = setUp([[live('a')], [live('d')]], [[live('b')]], [[]])
+  const first = { start: 'a', limit: 1, reverse: false } as KeyRange
+  const ranges = [first, { ...first, limit: 2 }, { ...first, reverse: true }, { ...first, start: 'd' }]
+  const pages = await Promise.all(ranges.map((range) => reads.range(range)))
+  expect(pages.map((page) => page[0]?.[0])).toEqual(['a', 'b', undefined, 'd'])
+  expect(requests).toEqual([[first, ranges[3]], [ranges[1]], [ranges[2]]])
+})

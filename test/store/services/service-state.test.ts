@@ -1,0 +1,59 @@
+import { expect, it, onTestFinished, vi } from 'vitest'
+import type { Term } from '../../../src/erlang/term/index.ts'
+import { HEAD } from '../../../src/store/engine/service-keys.ts'
+import { Draft } from '../../../src/store/services/draft.ts'
+import { ServiceState } from '../../../src/store/services/service-state.ts'
+import { Transaction } from '../../../src/store/services/transaction.ts'
+import { MAX_KEY_BYTES } from '../../../src/store/values/keys.ts'
+
+function stateOver(values: Record<string, Term> = {}, full?: string) {
+  const stored = new Map(Object.entries(values))
+  const draft = new Draft({ read: (key) => stored.get(key), entries: () => stored })
+  onTestFinished(() => draft.close())
+  const changed = vi.fn()
+  return { changed, draft, state: new ServiceState(draft, {}, changed, { prefix: 'é/', full: () => full }) }
+}
+
+it.each<[string, (state: ServiceState) => unknown]>([
+  ['get()', (state) => state.get('map')],
+  ['entries()', (state) => [...state.entries()][0]?.[1]],
+  ["a call's view", (state) => state.viewFor(new Transaction()).get('map')],
+])('editing an uncommitted Map from %s does not change the state', (_, read) => {
+  const { state } = stateOver()
+  const original = new Map([[1, 1]])
+  state.set('map', original)
+  original.set(2, 2)
+  const copy = read(state) as Map<number, number>
+  copy.set(3, 3)
+  expect(state.get('map')).toEqual(new Map([[1, 1]]))
+})
+
+it('iteration omits deleted and internal keys, and deleting a missing key is no change', () => {
+  const { changed, state } = stateOver({ [HEAD]: 1, a: 1, b: false })
+  expect([state.delete('a'), state.delete('a'), changed.mock.calls.length]).toEqual([true, false, 1])
+  expect([[...state], [...state.keys()], state.has('b')]).toEqual([[['b', false]], ['b'], true])
+})
+
+it("a view's changes are rolled back with its call", () => {
+  const { draft, state } = stateOver({ a: 1 })
+  const call = new Transaction()
+  draft.run(call, () => {})
+  state.viewFor(call).set('text', 'b').set('list', [1]).delete('a')
+  draft.rollBack(call)
+  expect([...state]).toEqual([['a', 1]])
+})
+
+it('on a full store, values can shrink, stay small or be deleted, but cannot grow or be added', () => {
+  const { state } = stateOver({ counter: 1, text: 'x'.repeat(30) }, 'the store is full')
+  expect(() => state.set('new', 1)).toThrow('the store is full')
+  expect(() => state.set('text', 'x'.repeat(31))).toThrow('the store is full')
+  state.set('text', 'y'.repeat(30)).set('counter', 2 ** 40)
+  expect([state.delete('text'), [...state]]).toEqual([true, [['counter', 2 ** 40]]])
+})
+
+it("a key's length is counted in bytes, together with the service's prefix", () => {
+  const { state } = stateOver()
+  const longest = '€'.repeat(1000) + 'x'.repeat(MAX_KEY_BYTES - 3003)
+  expect(state.set(longest, 1).get(longest)).toBe(1)
+  expect(() => state.set(`${longest}x`, 1)).toThrow('a key of at most')
+})
