@@ -287,3 +287,45 @@ it('a link or monitor that cannot be sent is rolled back', async () => {
   network.cut(a, b)
   expect([exitStatus(self), self.mailboxLength, a.system.counts.references]).toEqual(['alive', 0, 0])
 })
+
+describe('repeated and late link signals', () => {
+  const remote = new Pid('b@host', 1, 0, 7)
+  const fromB = () => a.system.signalsFrom(b.name)
+  let self: Process
+
+  beforeEach(async () => {
+    self = await within(a.system, { trapExit: true })
+    network.hold(a, b)
+  })
+
+  it('a second link or unlink sends nothing', () => {
+    for (const step of ['link', 'link', 'unlink', 'unlink'] as const) self[step](remote)
+    expect(a.sent).toEqual(['link', 'unlink'])
+    fromB().unlinkAck(1, remote, self.pid)
+    expect(fromB().ties).toBe(0)
+  })
+
+  it('a link that is created again survives the acknowledgement of its removal, and fires once', () => {
+    for (const step of ['link', 'unlink', 'link'] as const) self[step](remote)
+    for (const id of [0, 1]) fromB().unlinkAck(id, remote, self.pid)
+    expect(fromB().ties).toBe(1)
+    network.cut(a, b)
+    expect(self.mailboxLength).toBe(1)
+  })
+
+  it('an exit releases the links of the process, and later signals to it are ignored', () => {
+    self.link(remote)
+    a.system.exit(self.pid, atom('kill'))
+    fromB().exit(remote, self.pid, BOOM)
+    fromB().unlinkAck(1, remote, self.pid)
+    expect([fromB().ties, a.sent]).toEqual([0, ['link', 'exit']])
+  })
+
+  it('a process that has unlinked from a local process no longer takes it down', async () => {
+    const other = await within(a.system)
+    self.link(other.pid)
+    self.unlink(other.pid)
+    a.system.exit(self.pid, atom('kill'))
+    expect(exitStatus(other)).toBe('alive')
+  })
+})

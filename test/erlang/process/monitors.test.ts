@@ -199,3 +199,74 @@ it('100,000 monitors held by a peer are removed with its connection, without lea
     { references: 0, peers: 0 },
   ])
 })
+
+describe('demonitor', () => {
+  it('has no effect on the monitor of another process', async () => {
+    const [stranger, target] = [await within(a.system), await within(a.system)]
+    const ref = self.monitor(target.pid)
+    stranger.demonitor(ref)
+    a.system.exit(target.pid, BOOM)
+    expect(self.mailboxLength).toBe(1)
+    expect(await self.receive()).toEqual(down(ref, target.pid, BOOM))
+  })
+
+  it('flushes only the DOWN message of its monitor', async () => {
+    const target = await within(a.system)
+    const [other, ref] = [self.monitor(target.pid), self.monitor(target.pid)]
+    const lookalikes = [[atom('DOWN'), ref, 1, 2, 3], tuple(atom('DOWN'), ref), tuple(atom('UP'), ref, 1, 2, 3)]
+    for (const message of lookalikes) self.send(self.pid, message)
+    a.system.exit(target.pid, BOOM)
+    self.demonitor(ref, { flush: true })
+
+    for (const kept of [...lookalikes, down(other, target.pid, BOOM)]) expect(await self.receive()).toEqual(kept)
+    expect(self.mailboxLength).toBe(0)
+  })
+})
+
+it('a monitor that has fired is released on both nodes, and does not fire again when the connection is lost', async () => {
+  const other = await within(b.system)
+  self.monitor(other.pid)
+  await settled()
+  b.system.exit(other.pid, BOOM)
+  await settled()
+  expect(b.system.signalsFrom(a.name).ties).toBe(0)
+  network.cut(a, b)
+  expect(self.mailboxLength).toBe(1)
+})
+
+it('a monitor that a peer sends twice is answered once', () => {
+  const [from, ref] = [new Pid(b.name, 1, 0, 7), new Reference(b.name, [1, 1, 1], 7)]
+  for (let i = 0; i < 2; i++) a.system.signalsFrom(b.name).monitor(from, self.pid, ref)
+  a.system.exit(self.pid, BOOM)
+  expect(a.sent).toEqual(['monitorExit'])
+})
+
+it('the monitor of an answered request is not answered when the server exits', () => {
+  const [from, ref] = [new Pid(b.name, 1, 0, 7), new Reference(b.name, [1, 1, 1], 7)]
+  a.system.signalsFrom(b.name).monitor(from, self.pid, ref, true)
+  self.send(ref, tuple(ref, 'reply'))
+  a.system.exit(self.pid, BOOM)
+  expect(a.sent).toEqual(['aliasSend'])
+})
+
+describe('a discarded message', () => {
+  const ref = new Reference('b@host', [1, 1, 1], 7)
+  const caller = new Pid('b@host', 1, 0, 7)
+  const discard = (node: string, label: string): void =>
+    a.system.signalsFrom(atom(node)).refused([atom(label), tuple(caller, ref)], new Error('too large'))
+
+  beforeEach(() => a.system.signalsFrom(b.name).monitor(caller, self.pid, ref))
+
+  it('fails its call once', () => {
+    for (let i = 0; i < 2; i++) discard('b@host', '$gen_call')
+    expect(a.sent).toEqual(['monitorExit'])
+    a.system.exit(self.pid, BOOM)
+    expect(a.sent).toEqual(['monitorExit'])
+  })
+
+  it('fails nothing if it is not a call, or names a caller on another node', () => {
+    discard('b@host', 'hello')
+    discard('c@host', '$gen_call')
+    expect(a.sent).toEqual([])
+  })
+})
