@@ -43,3 +43,19 @@ it('limits the entries when many methods fail, and still gets to each of them, a
   }
   expect(new Set(lines.map((line) => line.split(' ')[1])).size).toBe(51)
 })
+
+it('repeats a recurring error at doubling intervals with a count, and starts over after a quiet interval', () => {
+  const { clock, lines, log } = setUp()
+  const error = new TypeError('oops')
+  const logged: string[] = []
+  for (const seconds of [0, 59, 1, 119, 1, 239, 1, 480, 60]) {
+    clock.advance(seconds * 1000)
+    log.report('shop.pay', error)
+    const [line] = lines.splice(0)
+    logged.push(line === undefined ? '-' : (/and (\d+) more/.exec(line)?.[1] ?? '0'))
+  }
+  expect(logged.join(' ')).toBe('0 - 1 - 1 - 1 0 0')
+
+  log.report('shop.pay', new Error('declined'))
+  expect(log.countUnexpected('shop.pay')).toBe(9)
+})

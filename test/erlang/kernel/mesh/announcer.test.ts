@@ -133,3 +133,28 @@ describe('the announcer', () => {
     expect([later(), clock.pending]).toEqual([[], 0])
   })
 })
+
+it('reports each arrival and each departure once', () => {
+  announcer.subscribe(link('p@host'))
+  announcer.up(X, 'active')
+  expect(later()).toEqual([`p@host +${X}`])
+  announcer.up(X, 'active')
+  expect(later()).toEqual([])
+  announcer.down(X)
+  expect(later()).toEqual([`p@host -${X}`])
+  announcer.up(Y, 'active')
+  expect(later()).toEqual([`p@host +${Y}`])
+})
+
+it('never reports a peer to itself', () => {
+  announcer.subscribe(link(X))
+  announcer.up(X, 'active')
+  announcer.lostBy(X, X)
+  expect(later()).toEqual([])
+})
+
+it('keeps no timer after it has closed', () => {
+  announcer.up(X, 'active')
+  announcer.close()
+  expect(clock.pending).toBe(0)
+})
