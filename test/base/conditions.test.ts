@@ -101,3 +101,44 @@ describe('a condition', () => {
     expect(() => setUp().conditions.raise(rest as Condition)).toThrow('advice: expected a non-empty string')
   })
 })
+
+it('the failures of a peer are withdrawn until they recur, and nothing else is', () => {
+  const { conditions, subjects } = setUp()
+  const condition = (subject: string, peer: string): Condition => ({ ...PAYMENTS, subject, peer, after: 0 })
+  conditions.recordFailure(condition('failure', 'b@host'))
+  conditions.recordFailure(condition('other peer', 'c@host'))
+  conditions.raise(condition('state', 'b@host'))
+
+  conditions.suspendFailures('b@host')
+  expect(subjects()).toEqual(['other peer', 'state'])
+  conditions.recordFailure(condition('failure', 'b@host'))
+  expect(subjects()).toHaveLength(3)
+})
+
+it('a condition counts as reported only between its delay and its expiry', () => {
+  const { clock, conditions } = setUp()
+  const isReported = (): boolean => conditions.isReported('provider', 'payments')
+  conditions.raise(PAYMENTS)
+  expect(isReported()).toBe(false)
+  clock.advance(20_000)
+  conditions.raise(PAYMENTS)
+  clock.advance(59_999)
+  expect(isReported()).toBe(true)
+  clock.advance(1)
+  expect(isReported()).toBe(false)
+})
+
+it('a failure that keeps returning after it has expired is reported from its first time, unless it was forgotten', () => {
+  const failEvery = (intervalMs: number): number[][] => {
+    const { clock, conditions } = setUp()
+    const start = clock.now()
+    return Array.from({ length: 3 }, () => {
+      conditions.recordFailure({ ...PAYMENTS, ttl: 8000 })
+      const reported = conditions.list().map(({ since }) => since - start)
+      clock.advance(intervalMs)
+      return reported
+    })
+  }
+  expect(failEvery(74_999)).toEqual([[], [], [0]])
+  expect(failEvery(75_000)).toEqual([[], [], []])
+})

@@ -79,3 +79,19 @@ describe('a failure budget', () => {
     expect(addressBlock(address)).toBe(block)
   })
 })
+
+it('only the addresses that succeeded last are exempt from the failures of their block', () => {
+  const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 1, refillMs: 1000, addresses: 2 })
+  for (const address of ['2001:db8::1', '2001:db8::2', '2001:db8::1', '2001:db8::3', '127.0.0.1']) {
+    budget.recordSuccess(address)
+  }
+  budget.charge('2001:db8::9')
+  expect([1, 2, 3].map((host) => budget.retryAfterMs(`2001:db8::${host}`))).toEqual([0, 1000, 0])
+})
+
+it('a failure of an IPv4 address costs one attempt, and a new IPv6 address gets no budget of its own', () => {
+  const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 5, refillMs: 1000 })
+  budget.recordSuccess('127.0.0.1')
+  const addresses = ['127.0.0.1', '127.0.0.1', '2001:db8::1', '2001:db8::2']
+  expect(addresses.map((address) => budget.charge(address))).toEqual([4, 3, 4, 3])
+})

@@ -62,3 +62,13 @@ describe('PeerHealth', () => {
     expect([checks, clock.pending]).toEqual([{ short: 2, long: 5 }, 0])
   })
 })
+
+it('a peer that cannot be pinged is not suspected, and closing stops the checks', () => {
+  const clock = new FakeClock()
+  const health = new PeerHealth(clock, () => undefined)
+  health.watch(() => true)
+  health.probe('b')
+  clock.advance(5000)
+  health.close()
+  expect([health.isSuspect('b'), clock.pending]).toEqual([false, 0])
+})

@@ -28,3 +28,12 @@ it.each(['resolve', 'reject', 'abort', 'timeout'] as const)(
     expect(giveUp).not.toHaveBeenCalled()
   },
 )
+
+it('an operation has no timer once it is stopped, or without a time limit', () => {
+  const [clock, pending] = [new FakeClock(), new Pending(vi.fn(), vi.fn())]
+  pending.expireAfter(100, clock, vi.fn())
+  pending.stopTimer()
+  expect(clock.pending).toBe(0)
+  pending.expireAfter(Number.POSITIVE_INFINITY, clock, vi.fn())
+  expect(clock.pending).toBe(0)
+})

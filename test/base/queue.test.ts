@@ -60,3 +60,25 @@ describe('an async queue', () => {
     expect(await queue.next()).toEqual({ value: undefined, done: true })
   })
 })
+
+it('a queue keeps one oversized item, and regains the room of the items that were read', async () => {
+  const queue = new AsyncQueue<string>({ maxBytes: 1000 })
+  queue.push('x'.repeat(5000))
+  expect(queue.length).toBe(1)
+  await queue.next()
+  for (const item of ['a', 'b']) queue.push(item)
+  expect([queue.length, queue.dropped]).toEqual([2, 0])
+})
+
+it.each([
+  ['returns', 0],
+  ['disposes of it', 1],
+])('a queue closes and stops following its signal when its reader %s', async (how, kept) => {
+  const controller = new AbortController()
+  const queue = new AsyncQueue<number>({ signal: controller.signal })
+  queue.push(1)
+  await (how === 'returns' ? queue.return() : queue[Symbol.asyncDispose]())
+  expect([queue.closed, queue.length]).toEqual([true, kept])
+  controller.abort()
+  expect(queue.length).toBe(kept)
+})
