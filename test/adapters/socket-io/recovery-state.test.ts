@@ -1,13 +1,15 @@
 /** @module-tag isolated */
+import { setImmediate } from 'node:timers/promises'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
-import { MessageType } from '../../../src/adapters/socket-io/messages.ts'
+import { HANDOVER, MessageType } from '../../../src/adapters/socket-io/messages.ts'
 import { PeerServers } from '../../../src/adapters/socket-io/peer-servers.ts'
 import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
-import { SessionBackups } from '../../../src/adapters/socket-io/session-backups.ts'
+import { type BackupHost, SessionBackups } from '../../../src/adapters/socket-io/session-backups.ts'
 import { SessionCustody } from '../../../src/adapters/socket-io/session-custody.ts'
 import { SocketHistories } from '../../../src/adapters/socket-io/socket-histories.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { estimateBytes } from '../../../src/base/estimate-bytes.ts'
+import { deferred } from '../../../src/base/wait.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { randomRuns, sum } from '../../support/random-runs.ts'
 
@@ -26,7 +28,16 @@ beforeEach(() => {
 })
 
 const createLog = (budget = new RecoveryBudget()) => new RecoveryLog('00000000', RETENTION_MS, budget)
-const createSession = (pid: string) => ({ session: { pid, sid: pid }, start: '' }) as never
+const createSession = (pid: string) =>
+  ({
+    log: '~00000000',
+    session: { pid, sid: pid, rooms: [] },
+    start: '~00000000:0',
+    end: '',
+    required: 0,
+    lastLocal: 0,
+    lastSent: 0,
+  }) as never
 
 describe('the recovery log', () => {
   it('returns all the messages that a client has missed, or nothing if one is gone', () => {
@@ -83,6 +94,32 @@ describe('the recovery log', () => {
     expect([log.awaitsMessages(0), log.gaps]).toEqual([true, 0])
     clock.advance(1)
     expect([log.awaitsMessages(0), log.gaps, log.after(new Map([['a', 3]]))]).toEqual([false, 1, undefined])
+  })
+
+  it('counts skipped messages as a gap only after it has started, and stops waiting for one that arrives', () => {
+    const log = createLog()
+    log.compare('b', new Map([['a', 3]]))
+    expect([log.offset, [...log.baseline], log.gaps]).toEqual(['~00000000:0,a:3', [['a', 3]], 0])
+    log.isStarting = false
+    log.compare('b', new Map([['c', 1]]))
+    expect([log.awaitsMessages(-1), log.awaitsMessages(0)]).toEqual([false, true])
+    log.append(EVENT, 'c', 1)
+    expect([log.awaitsMessages(0), log.offset, log.gaps]).toEqual([false, '~00000000:1,a:3,c:1', 0])
+    log.compare('a', new Map([['a', 4]]))
+    expect([log.offset, [...log.baseline], log.gaps]).toEqual(['~00000000:1,a:4,c:1', [['a', 3]], 1])
+  })
+
+  it('keeps a busy sender while other servers mention it, but not one that it has heard itself', () => {
+    const log = createLog()
+    log.append(EVENT, 'silent', 1)
+    const heard = new Map(Object.entries({ silent: 1, busy: 1 }))
+    for (let i = 0; i < 2; i++) {
+      log.compare('b', heard)
+      clock.advance(20_000)
+    }
+    expect(log.offset).toBe('~00000000:1,silent:1,busy:1')
+    log.expire(clock.now(), [])
+    expect(log.offset).toBe('~00000000:1,busy:1')
   })
 
   it('forgets a silent sender 30 seconds after the longest retention, and stops announcing it earlier', () => {
@@ -155,7 +192,146 @@ describe('suspended sessions', () => {
   })
 })
 
+describe('the owner of a session', () => {
+  const OFFSET = '~00000000:0'
+  const createCustody = (log = createLog()) => new SessionCustody('me', log, RETENTION_MS, 1e6)
+
+  it('restores it only once, and only while it is valid', () => {
+    const custody = createCustody()
+    for (const pid of 'ab') custody.hold(createSession(pid))
+    expect([...'aa'].map((pid) => custody.take(pid, OFFSET)?.session.pid)).toEqual(['a', undefined])
+    custody.validFrom = 1
+    expect([custody.export(['b']), custody.take('b', OFFSET), custody.pids]).toEqual([[], undefined, []])
+  })
+
+  it('gives up all sessions in a handover, and passes on those that need none of its local events', () => {
+    const log = createLog()
+    const custody = createCustody(log)
+    custody.hold(createSession('missed one'))
+    log.append(EVENT)
+    custody.hold({ ...(createSession('a') as object), end: log.offset, lastLocal: 1 } as never)
+    clock.advance(300)
+    expect(custody.handOver([]).sessions).toMatchObject([[{ session: { pid: 'a' }, required: 1 }, 300]])
+    expect(custody.pids).toEqual([])
+  })
+
+  it.each([
+    [[], ['a']],
+    [['1'], []],
+  ])('is the second successor only if the first closes without adopting it: %j', (adopted, pids) => {
+    const custody = createCustody()
+    const sessions = [[createSession('a'), 0] as const]
+    custody.receive('owner', { id: '1', sessions, clock: '', successors: ['first', 'me'], adopted: [] })
+    custody.expire(clock.now())
+    expect([custody.pids, custody.isInTransit('b')]).toEqual([[], false])
+    custody.receive('first', { id: '2', sessions: [], clock: '', successors: [], adopted })
+    expect(custody.pids).toEqual(pids)
+  })
+
+  it('adopts a handover once, without its own earlier local events, and says so when it closes', () => {
+    const log = createLog()
+    const custody = createCustody(log)
+    log.append(EVENT)
+    const sessions = [[createSession('a'), 0] as const]
+    custody.receive('owner', { id: '1', sessions, clock: '', successors: ['me'], adopted: [] })
+    expect(custody.export(['a'])).toHaveLength(1)
+    custody.drop('a')
+    custody.receive('other', { id: '2', sessions: [], clock: '', successors: [], adopted: [] })
+    expect(custody.handOver([])).toMatchObject({ sessions: [], adopted: ['1'] })
+  })
+})
+
+describe('session backups', () => {
+  function setUp() {
+    const log = createLog()
+    const custody = new SessionCustody('me', log, RETENTION_MS, 1e6)
+    const sent: string[] = []
+    const host = { heir: vi.fn((): string | undefined => 'x'), isDown: vi.fn(async () => false), onDown: vi.fn() }
+    const sendBackup: BackupHost['sendBackup'] = (heir, { number, removed, sessions }) =>
+      sent.push(`${heir} ${number} -${removed} +${sessions.map(([{ session }]) => session.pid)}`)
+    const backups = new SessionBackups({ ...host, sendBackup }, custody, log)
+    const receive = (number: number, added: string, removed = ''): void => {
+      const sessions = [...added].map((pid) => [createSession(pid), 0] as const)
+      backups.receive('owner', 'node', { number, removed: [...removed], sessions, clock: '', port: 0 })
+    }
+    return { backups, custody, host, receive, sent }
+  }
+
+  async function finishProbes<T>(result: Promise<T>): Promise<T> {
+    for (let i = 0; i < 5; i++) {
+      await setImmediate()
+      clock.advance(100)
+    }
+    return result
+  }
+
+  it('send each batch of changes to the heir, and move to a new heir after revoking the old copies', async () => {
+    const { backups, custody, host, sent } = setUp()
+    for (const pid of 'ab') custody.hold(createSession(pid))
+    await setImmediate()
+    custody.drop('a')
+    await setImmediate()
+    backups.update()
+    for (const heir of ['y', undefined, 'z']) {
+      host.heir.mockReturnValue(heir)
+      backups.update()
+    }
+    expect(sent).toEqual(['x 1 -a,b +a,b', 'x 2 -a +', 'x 0 - +', 'y 1 -b +b', 'y 0 - +', 'z 1 -b +b'])
+  })
+
+  it('are discarded if their lost owner may still be running', async () => {
+    const { backups, custody, receive } = setUp()
+    receive(1, 'a')
+    await finishProbes(backups.lost('owner'))
+    expect([custody.pids, backups.isEmpty]).toEqual([[], true])
+  })
+
+  it('are inherited once if their owner closes its port shortly after its connection', async () => {
+    const { backups, custody, host, receive } = setUp()
+    receive(1, 'a')
+    host.isDown.mockResolvedValue(true).mockResolvedValueOnce(false)
+    const [, isInherited] = await finishProbes(Promise.all([backups.lost('owner'), backups.awaitInheritance('a')]))
+    expect([isInherited, custody.pids, host.onDown.mock.calls]).toEqual([true, ['a'], [['node']]])
+  })
+
+  it('are neither inherited nor discarded by a probe that began before they were replaced', async () => {
+    const { backups, custody, host, receive } = setUp()
+    const probe = deferred<boolean>()
+    host.isDown.mockReturnValueOnce(probe.promise)
+    receive(1, 'a')
+    const lost = backups.lost('owner')
+    receive(1, 'b')
+    probe.resolve(true)
+    await finishProbes(lost)
+    expect([custody.pids, backups.ownerOf('b')]).toEqual([[], 'owner'])
+  })
+
+  it('do not provide a claimed session that a running owner holds, or that its owner has given up', async () => {
+    const { backups, host, receive } = setUp()
+    receive(1, 'ab')
+    expect(await finishProbes(backups.awaitInheritance('a'))).toBe(false)
+    const isInherited = backups.awaitInheritance('a')
+    receive(2, '', 'a')
+    host.isDown.mockResolvedValue(true)
+    await backups.lost('owner')
+    expect(await finishProbes(isInherited)).toBe(false)
+  })
+})
+
 describe('a connected socket', () => {
+  it.each([
+    ['~00000000:1', false],
+    ['~00000000:2', true],
+    ['~11111111:1', true],
+  ])('is closed only by a new claim with an offset of its own connection: %s', (offset, isConnected) => {
+    const histories = new SocketHistories(createLog())
+    const conn = { close: vi.fn() }
+    const handshake = { auth: { offset: '~00000000:2' } }
+    histories.open({ id: 'x', pid: 'p', conn, handshake, _onclose: () => histories.close('x') } as never, undefined)
+    expect([histories.closeAbandoned('p', offset), histories.has('x')]).toEqual([isConnected, isConnected])
+    expect(conn.close).toHaveBeenCalledTimes(isConnected ? 0 : 1)
+  })
+
   function setUp() {
     const log = createLog()
     const histories = new SocketHistories(log)
@@ -202,6 +378,44 @@ describe('a peer server', () => {
     clock.advance(10_000)
     hear('a')
     expect([timeouts, peers.successors]).toEqual([['a 4000', 'b 7000'], ['a']])
+  })
+
+  it('is no successor after its handover, even if another heartbeat follows, and delays no claim', async () => {
+    const { hear, peers } = setUp()
+    const claim = peers.claim('1', '')
+    expect([hear('a'), hear('a', HANDOVER), hear('a'), hear('b', HANDOVER)]).toEqual([false, true, false, true])
+    expect([peers.successors, peers.known, clock.pending]).toEqual([[], ['a', 'b'], 0])
+    expect([await claim, await peers.claim('2', '')]).toEqual([null, null])
+  })
+
+  it('is a successor only if it has recovery, and is a server or a standby', () => {
+    const peers = new PeerServers(vi.fn())
+    const heartbeat = { heard: '', retentionMs: RETENTION_MS }
+    const messages = {
+      unknown: {},
+      plain: { heard: '' },
+      emitter: { ...heartbeat, isEmitter: true },
+      standby: { ...heartbeat, isEmitter: true, isStandby: true },
+    }
+    for (const [uid, fields] of Object.entries(messages)) peers.heardFrom({ uid, ...fields } as never, uid)
+    peers.heardFrom({ uid: 'standby' } as never, 'standby')
+    expect([peers.successors, peers.known]).toEqual([['standby'], ['plain', 'emitter', 'standby']])
+  })
+
+  it('is forgotten after a timeout only if it is an emitter that never introduced itself', () => {
+    const peers = new PeerServers(vi.fn())
+    const messages = { stray: { isEmitter: true }, emitter: { isEmitter: true, heard: '' }, server: {} }
+    for (const [uid, fields] of Object.entries(messages)) peers.heardFrom({ uid, ...fields } as never, 'node')
+    peers.watch(1000, () => {})
+    clock.advance(2000)
+    expect([peers.onNode('node'), peers.onNode('other')]).toEqual([['emitter', 'server'], []])
+  })
+
+  it('ends a claim with its session, without waiting for the other servers', async () => {
+    const { peers, sendClaim } = setUp()
+    const claim = peers.claim('1', '')
+    peers.replied('a', sendClaim.mock.lastCall?.[0], false)
+    expect([clock.pending, await claim]).toEqual([0, false])
   })
 
   it('delays a claim until it replies or closes, but for at most five seconds', async () => {
