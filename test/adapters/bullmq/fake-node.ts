@@ -1,0 +1,37 @@
+import { EventEmitter } from 'node:events'
+import { setImmediate } from 'node:timers/promises'
+import type { TsunagiNode } from '../../../src/index.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+
+/** A node named `self@host`, whose connections, groups and time the test controls. */
+export function fakeNode() {
+  const clock = new FakeClock()
+  const connected = new Set<string>()
+  const groups = new Map<string, { node: string }[]>()
+  const members = (group: string) => groups.get(group) ?? []
+  const scope = Object.assign(new EventEmitter(), { members, groups: () => [...groups.keys()] })
+  const node = { name: 'self@host', clock, nodes: () => [...connected], pg: () => scope, spawn() {} }
+
+  return {
+    clock,
+    connected,
+    node: node as unknown as TsunagiNode,
+    join(group: string, name: string): void {
+      groups.set(group, [...members(group), { node: name }])
+      scope.emit('join', group, [{ node: name }])
+    },
+    leave(group: string, name: string): void {
+      groups.set(
+        group,
+        members(group).filter((pid) => pid.node !== name),
+      )
+      scope.emit('leave', group, [{ node: name }])
+    },
+    /** Advances the clock, and lets promises settle before and after. */
+    async advance(ms: number): Promise<void> {
+      await setImmediate()
+      clock.advance(ms)
+      await setImmediate()
+    },
+  }
+}
