@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { CounterStore } from '../../src/adapters/counter-store.ts'
 import { TsunagiRateLimitStore } from '../../src/adapters/rate-limit.ts'
 import { RateLimiterTsunagi } from '../../src/adapters/rate-limiter-flexible.ts'
 import { TsunagiThrottlerStorage } from '../../src/adapters/throttler.ts'
@@ -29,4 +30,24 @@ it('after a timeout, rate limiters fail without waiting, until their store respo
     outage.resolve(0)
     await vi.waitFor<unknown>(count)
   }
+})
+
+it('an outage does not fail requests to a new loader, and other errors start no outage', async () => {
+  await using cluster = await startCluster(1)
+  const counter = new CounterStore(cluster.nodes[0], { name: 'hits' })
+  const { store } = await counter.open()
+  const probe = deferred<number>()
+  const increment = vi.spyOn(store, 'increment').mockReturnValue(probe.promise as never)
+  const fail = (code: 'ERR_LIMIT' | 'ERR_NO_LOADER') =>
+    expect(counter.use(() => Promise.reject(new TsunagiError(code, 'failed')))).rejects.toMatchObject({ code })
+
+  await fail('ERR_LIMIT')
+  expect(increment).not.toHaveBeenCalled()
+  await Promise.all([fail('ERR_NO_LOADER'), fail('ERR_NO_LOADER')])
+  expect(increment).toHaveBeenCalledOnce()
+
+  const status = vi.spyOn(store, 'status', 'get').mockReturnValue({ ...store.status, loader: 'new@host' })
+  expect(await counter.use(async () => 'counted')).toBe('counted')
+  status.mockRestore()
+  probe.resolve(0)
 })

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { QueueMonitor } from '../../../src/adapters/bullmq/queue-monitor.ts'
+import { queueCounters } from '../../../src/base/queue-counts.ts'
 import { World } from './queues/world.ts'
 
 function setUp() {
@@ -42,4 +43,43 @@ it('reports a growing backlog until it falls below 90% of its peak', () => {
   }
   world.add()
   expect([-1, 20, -2, -1, 0, 1].map(checkAfter)).toEqual([false, true, true, false, false, true])
+})
+
+it('reports failing jobs from the fifth one, until a job completes or the queue is paused', () => {
+  const { check, world } = setUp()
+  const checkAfterFailures = (count: number): string => {
+    for (let i = 0; i < count; i++) {
+      world.add()
+      world.fail(world.take() as string)
+    }
+    return check()
+  }
+  expect([4, 1].map(checkAfterFailures)).toEqual(['', 'failing-queue'])
+  world.add()
+  world.complete(world.take() as string)
+  expect([0, 4, 1].map(checkAfterFailures)).toEqual(['', '', 'failing-queue'])
+  world.do('pause', true)
+  expect(checkAfterFailures(0)).toBe('')
+})
+
+it('does not report jobs that wait for a rate limit, or in a paused queue', () => {
+  const { check, workers, world } = setUp()
+  world.add()
+  workers.push('a@host')
+  world.do('setRateLimit', 1000)
+  expect(check()).toBe('')
+  world.now += 1000
+  expect(check()).toBe('queue-with-idle-workers')
+  workers.pop()
+  world.do('pause', true)
+  expect(check()).toBe('')
+})
+
+it("keeps its successor's job counts when it closes late", () => {
+  const host = { store: {} }
+  const [first, second] = [1, 2].map(() => new QueueMonitor(host as never, new World().queues))
+  first?.close()
+  expect(queueCounters.has(host.store)).toBe(true)
+  second?.close()
+  expect(queueCounters.has(host.store)).toBe(false)
 })

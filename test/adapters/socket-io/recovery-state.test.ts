@@ -363,7 +363,7 @@ describe('a peer server', () => {
   function setUp() {
     const sendClaim = vi.fn()
     const peers = new PeerServers(sendClaim)
-    const hear = (uid: string, type: number = MessageType.HEARTBEAT) =>
+    const hear = (uid: string, type: number | string = MessageType.HEARTBEAT) =>
       peers.heardFrom({ uid, type, heard: '', retentionMs: RETENTION_MS } as never, 'node')
     for (const uid of ['a', 'b']) hear(uid)
     return { hear, peers, sendClaim }

@@ -52,6 +52,29 @@ describe('deduplication', () => {
   const add = (world: World, deduplication: Record<string, unknown>, opts: Record<string, unknown> = {}) =>
     world.add({ deduplication: { id: 'd', ...deduplication }, ...opts })
 
+  it('adds no later job for a duplicate of an active job, unless keepLastIfActive is set', () => {
+    const world = new World()
+    const id = add(world, {})
+    world.take()
+    expect([add(world, {}), world.events().at(-1)]).toEqual([id, 'deduplicated'])
+    world.complete(id)
+    expect(world.queues.get('bull:mails').waitingCount).toBe(0)
+  })
+
+  it.each(['replace', 'reschedule'])('does not %s a job that is no longer delayed', (option) => {
+    const world = new World()
+    const id = add(world, {})
+    expect([add(world, { [option]: true }, { delay: 1000 }), world.state(id)]).toEqual([id, 'waiting'])
+  })
+
+  it('keeps the due time of a delayed job, unless reschedule is set', () => {
+    const world = new World()
+    const id = add(world, {}, { delay: 1000 })
+    add(world, {}, { delay: 5000 })
+    world.now += 1000
+    expect(world.take()).toBe(id)
+  })
+
   it('drops duplicates until the job has finished', () => {
     const world = new World()
     expect([add(world, {}), add(world, {})]).toEqual(['1', '1'])

@@ -123,3 +123,43 @@ describe('a parent', () => {
     expect(world.do('getDependencyCounts', 'other', ['processed'])).toEqual([1])
   })
 })
+
+describe('a child that leaves its parent', () => {
+  it('releases the parent and wakes a worker only if it was the last one', () => {
+    const { onParts, parentKey, world } = family()
+    const markers = world.wait()
+    expect(onParts('removeChildDependency', 'a', parentKey)).toBe(true)
+    expect([world.state('parent'), markers.length]).toEqual(['waiting-children', 0])
+    onParts('remove', 'b', false)
+    expect([world.state('parent'), markers.length, world.events().at(-1)]).toEqual(['waiting', 1, 'waiting'])
+    expect(world.queues.get('bull:mails').lists['waiting-children'].size).toBe(0)
+
+    world.takeOver()
+    expect(world.queues.get('bull:parts').jobs.get('a')?.parentKey).toBeUndefined()
+  })
+
+  it('does not remove a parent in another queue when its own queue is drained', () => {
+    const { onParts, world } = family()
+    onParts('drain', false)
+    expect(world.state('parent')).toBe('waiting')
+  })
+
+  it.each(['completed', 'removed'])('does not queue a parent again that is already running, when it is %s', (how) => {
+    const { end, onParts, world } = family({ cpof: true })
+    end('failed')
+    world.take()
+    if (how === 'completed') end('completed')
+    else onParts('remove', 'b', false)
+    expect(world.state('parent')).toBe('active')
+  })
+
+  it.each(['idof', 'rdof'])('by failing with the rule %s releases the parent if it was the last one', (rule) => {
+    const { end, world } = family({ [rule]: true })
+    end('completed')
+    end('failed')
+    expect([world.state('parent'), world.queues.get('bull:mails').lists['waiting-children'].size]).toEqual([
+      'waiting',
+      0,
+    ])
+  })
+})
