@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
-import { beforeEach, describe, expect, it } from 'vitest'
-import { Conditions } from '../../src/base/conditions.ts'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { CONDITION_DELAY_MS, Conditions } from '../../src/base/conditions.ts'
 import type { Logger } from '../../src/base/logger.ts'
 import { type PubSubEvents, PubSubReports } from '../../src/pubsub/pubsub-reports.ts'
 import type { Subscription } from '../../src/pubsub/subscription.ts'
@@ -12,6 +12,7 @@ describe('the reports of a pub/sub', () => {
   let emitter: EventEmitter<PubSubEvents>
   let reports: PubSubReports
   let lines: string[]
+  let conditions: Conditions
 
   beforeEach(() => {
     clock = new FakeClock()
@@ -19,7 +20,8 @@ describe('the reports of a pub/sub', () => {
     lines = []
     const log = (_data: object, text?: string): void => void lines.push(text as string)
     const logger: Logger = { debug: log, info: log, warn: log, error: log }
-    reports = new PubSubReports({ name: 'P', self: 'n@h', conditions: new Conditions(clock) }, emitter, logger, clock)
+    conditions = new Conditions(clock)
+    reports = new PubSubReports({ name: 'P', self: 'n@h', conditions }, emitter, logger, clock)
   })
 
   it('emit every loss, and summarize them in rate-limited log lines', () => {
@@ -76,6 +78,35 @@ describe('the reports of a pub/sub', () => {
     reports.engineDown(new Error('refused'))
     expect(reasons).toEqual(['refused', 'unauthorized', 'refused', 'up', 'refused'])
     expect(lines).toHaveLength(5)
+  })
+
+  it.each(['engineUp', 'closed'] as const)('raise a condition for each lasting outage, until %s', (end) => {
+    const [report, clear] = [vi.spyOn(conditions, 'report'), vi.spyOn(conditions, 'clear')]
+    for (const ms of [CONDITION_DELAY_MS - 1, 2 * CONDITION_DELAY_MS]) {
+      for (const reason of ['refused', 'unauthorized']) reports.engineDown(new Error(reason))
+      clock.advance(ms)
+      clear.mockClear()
+      reports[end]()
+      expect(clear).toHaveBeenCalledWith('pubsub-disconnected', 'P')
+    }
+    expect(report.mock.calls).toMatchObject([[{ kind: 'pubsub-disconnected', reason: 'unauthorized' }]])
+  })
+
+  it('raise a condition for refused broadcasts, but not for other losses', () => {
+    const reportFailure = vi.spyOn(conditions, 'reportFailure')
+    for (const cause of ['link-full', 'refused'] as const) reports.lost(cause, 1, { topic: cause })
+    expect(reportFailure.mock.calls).toMatchObject([[{ kind: 'refused-broadcasts' }]])
+    expect(reports.lastDroppedTopic('link-full')).toBe('link-full')
+  })
+
+  it('emit leaving once, and warn once about evicted values', () => {
+    const onLeaving = vi.fn()
+    emitter.on('leaving', onLeaving)
+    for (const topic of ['a', 'b']) {
+      reports.leaving()
+      reports.retainedValueEvicted(topic, 'topics', 1)
+    }
+    expect([onLeaving.mock.calls.length, lines.length]).toEqual([1, 1])
   })
 
   it('are limited when listeners cause further losses', async () => {

@@ -16,7 +16,7 @@ function setup() {
     for (let i = 0; i < failureCount; i++) failures.failed(subscription, new Error('failed'), 0)
     return subscription
   }
-  return { reported, subscribe }
+  return { failures, reported, subscribe }
 }
 
 it.each(['succeeded', 'closed'] as const)('reports a subscriber from its fifth failure until it has %s', (end) => {
@@ -36,5 +36,21 @@ it('reports five short-lived subscribers that all fail, until one on the same to
   subscribe('other', 1).failures?.succeeded()
   expect([...reported]).toEqual(['app news'])
   subscribe('news').failures?.succeeded()
+  expect([...reported]).toEqual([])
+})
+
+it('does not report a subscriber whose calls fail after it has closed', () => {
+  const { failures, reported, subscribe } = setup()
+  const subscription = Object.assign(subscribe('news'), { closed: true })
+  for (let i = 0; i < 5; i++) failures.failed(subscription, new Error('failed'), 0)
+  expect([...reported]).toEqual([])
+})
+
+it('does not count subscribers that have succeeded toward the streak of their topic', () => {
+  const { failures, reported, subscribe } = setup()
+  subscribe('news', 1)
+  const subscriptions = Array.from({ length: 5 }, () => subscribe('news'))
+  for (const subscription of subscriptions) subscription.failures?.succeeded()
+  for (const subscription of subscriptions) failures.failed(subscription, new Error('failed'), 0)
   expect([...reported]).toEqual([])
 })

@@ -15,6 +15,8 @@ interface Member {
   still: number
   own: Entry[]
   readonly events: string[]
+  /** The number of joins and leaves in each reported change. */
+  readonly changes: string[]
 }
 
 export interface FakeTrackersOptions {
@@ -46,6 +48,7 @@ export class FakeTrackers {
       still: 0,
       own: [],
       events: [],
+      changes: [],
     }))
     for (const at of this.members.keys()) this.#start(at)
   }
@@ -127,7 +130,7 @@ export class FakeTrackers {
         },
       },
       events: {
-        changed: () => {},
+        changed: ({ joins, leaves }) => void member.changes.push(`+${joins.length} -${leaves.length}`),
         replica: (what, node) => void member.events.push(`${what} ${node}`),
         refused: (cause, node) => void this.errors.push(`${cause} ${node}`),
       },

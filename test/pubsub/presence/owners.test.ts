@@ -3,7 +3,7 @@ import { DOWN } from '../../../src/erlang/process/exit-reason.ts'
 import { atom, type Pid, Reference, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { NodeInternals } from '../../../src/node/node-internals.ts'
 import type { Entry } from '../../../src/pubsub/presence/entry.ts'
-import { type HandleOwner, Owners, PresenceHandle } from '../../../src/pubsub/presence/owners.ts'
+import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from '../../../src/pubsub/presence/owners.ts'
 
 const USER = { key: 'user' } as Pid
 
@@ -70,4 +70,26 @@ it('closes every handle and stops its processes when it is closed', () => {
   const handles = [track(USER, 'a'), track(owners.create(), 'b')]
   owners.close()
   expect([handles.map(({ closed }) => closed), processes.size, owners.all()]).toEqual([[true, true], 0, []])
+})
+
+it("gives metadata a new phx_ref, and drops the application's own refs and undefined values", () => {
+  const normalizer = new TermNormalizer(false, {})
+  const given = { name: 'a', unset: undefined, phx_ref: 'old', phx_ref_prev: 'older' }
+  const metas = [undefined, 'previous'].map((previous) => [
+    ...(normalizer.meta(given, previous) as Map<Term, Term>).values(),
+  ])
+  const ref = expect.stringMatching(/^[\w-]{16}$/)
+  expect(metas).toEqual([
+    ['a', ref],
+    ['a', ref, 'previous'],
+  ])
+})
+
+it('accepts keys and metadata that JSON cannot hold only with anyTerms, and never a missing key', () => {
+  const [json, anyTerms] = [new TermNormalizer(false, {}), new TermNormalizer(true, {})]
+  const term = tuple(1, 2)
+  expect(() => json.key(term)).toThrow('key')
+  expect(() => json.meta({ term }, undefined)).toThrow('set anyTerms')
+  expect([anyTerms.key(term), anyTerms.meta({ term }, undefined)]).toEqual([term, expect.any(Map)])
+  for (const key of [undefined, Number.NaN]) expect(() => anyTerms.key(key)).toThrow('a key')
 })

@@ -4,15 +4,15 @@ import type { Diff, Entry } from '../../../src/pubsub/presence/entry.ts'
 import type { ResolvedPresenceOptions } from '../../../src/pubsub/presence/presence-options.ts'
 import { type PresenceEvents, PresenceReports } from '../../../src/pubsub/presence/presence-reports.ts'
 import type { Views } from '../../../src/pubsub/presence/present.ts'
-import type { PresenceHost } from '../../../src/pubsub/presence/tracker.ts'
+import { type PresenceHost, shardNumber } from '../../../src/pubsub/presence/tracker.ts'
 
-const joinOf = (key: string) => ({ joins: [{ topic: 'room', key }], leaves: [] }) as unknown as Diff
+const joinOf = (key: string) => ({ joins: [{ topic: 'room', key, replica: '1 b' }], leaves: [] }) as unknown as Diff
 
-function presenceReports() {
+function presenceReports(chosen: Partial<ResolvedPresenceOptions> = {}) {
   const emitter = new EventEmitter<PresenceEvents>()
   const warn = vi.fn()
   const host = { node: { serviceHost: { logger: { warn }, limits: { mailboxBytes: 1_000_000 } } } }
-  const options = { name: 'main', poolSize: 1, broadcastDiffs: false } as ResolvedPresenceOptions
+  const options = { name: 'main', poolSize: 1, broadcastDiffs: false, ...chosen } as ResolvedPresenceOptions
   const views = { present: (entry: Entry) => entry } as unknown as Views
   const reports = new PresenceReports(emitter, options, host as unknown as PresenceHost, views)
   const shard = reports.ofShard(0)
@@ -74,4 +74,42 @@ it('warns once per node about failed sends, but emits each failure', () => {
   emitter.on('send-failed', onFailed)
   for (const node of ['b', 'b', 'c']) shard.failed(new Error('too large'), node)
   expect([warn.mock.calls.length, onFailed.mock.calls.length]).toEqual([2, 3])
+})
+
+it('reports the state of a node for the first shard only, and its synchronization for every shard', () => {
+  const { emitter, reports } = presenceReports({ poolSize: 2 })
+  const events: string[] = []
+  for (const name of ['nodeup', 'nodedown', 'nodegone', 'synced'] as const) emitter.on(name, () => events.push(name))
+  for (const what of ['up', 'synced', 'down', 'permdown'] as const) {
+    for (const shard of [0, 1]) reports.ofShard(shard).replica(what, 'b')
+  }
+  expect(events).toEqual(['nodeup', 'synced', 'synced', 'nodedown', 'nodegone'])
+})
+
+it('hides entries from the wrong shard, and reports the mismatch once until their node is gone', () => {
+  const { emitter, reports, shard, warn } = presenceReports({ poolSize: 2 })
+  const events: string[] = []
+  for (const name of ['join', 'mismatch', 'nodegone'] as const) emitter.on(name, () => events.push(name))
+  for (const what of ['down', 'permdown', 'up'] as const) {
+    reports.ofShard(1 - shardNumber('room', 2)).changed(joinOf('a'))
+    shard.replica(what, 'b')
+  }
+  expect([events, warn.mock.calls.length]).toEqual([['mismatch', 'nodegone', 'mismatch'], 2])
+})
+
+it('counts and emits each refused message, but warns once per node', () => {
+  const { emitter, reports, shard, warn } = presenceReports()
+  const onRefused = vi.fn()
+  emitter.on('refused', onRefused)
+  for (const node of ['b', 'b', 'c']) shard.refused('flood', node)
+  expect([reports.refused, onRefused.mock.calls.length, warn.mock.calls.length]).toEqual([{ flood: 3 }, 3, 2])
+})
+
+it('emits the leave of an update before its join', () => {
+  const { emitter, reports, shard } = presenceReports()
+  const events: string[] = []
+  for (const name of ['join', 'leave', 'closed'] as const) emitter.on(name, () => events.push(name))
+  shard.changed({ joins: joinOf('a').joins, leaves: joinOf('a').joins })
+  reports.closed()
+  expect(events).toEqual(['leave', 'join', 'closed'])
 })

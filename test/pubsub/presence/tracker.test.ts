@@ -24,6 +24,22 @@ function traffic(net: FakeTrackers): string[] {
 }
 
 describe('a tracker', () => {
+  it('reports each local and remote change once, and no empty ones', () => {
+    const net = new FakeTrackers(['a', 'b'])
+    net.clock.advance(2000)
+    for (const change of ['join', 'update', 'leave'] as const) {
+      net[change](0)
+      net.clock.advance(1500)
+    }
+    for (const at of [0, 1]) expect(net.at(at).changes).toEqual(['+1 -0', '+1 -1', '+0 -1'])
+  })
+
+  it.each([true, false])('says goodbye once when it closes, if permdown is %s', (permdown) => {
+    const net = new FakeTrackers(['a', 'b'])
+    for (let i = 0; i < 2; i++) net.at(0).tracker.close(permdown)
+    expect(traffic(net)).toEqual(permdown ? ['a b permdown'] : [])
+  })
+
   it('sends changes in the next period, and heartbeats when nothing changes', () => {
     const net = new FakeTrackers(['a', 'b'])
     net.clock.advance(400)
