@@ -1,6 +1,6 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
-import { abortable, pause, withTimeout } from '../../src/base/wait.ts'
+import { describe, expect, it, vi } from 'vitest'
+import { abortable, pause, until, withTimeout } from '../../src/base/wait.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 it('leaves no unhandled rejection when the signal has already aborted', async () => {
@@ -97,4 +97,37 @@ describe('a wait with a timeout', () => {
     const wait = withTimeout({ clock: new FakeClock(), timeout: timeout as number }, 'nothing came', never)
     await expect(wait).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'timeout' })
   })
+})
+
+it('work is not started if its signal has already aborted', async () => {
+  const work = vi.fn(async () => {})
+  await expect(abortable(work, AbortSignal.abort(new Error('gone')))).rejects.toThrow('gone')
+  expect(work).not.toHaveBeenCalled()
+})
+
+it('finished work is not aborted by a later abort of its signal', async () => {
+  const controller = new AbortController()
+  const limit = await withTimeout({ clock: new FakeClock(), signal: controller.signal }, 'late', async (own) => own)
+  controller.abort()
+  expect(limit.aborted).toBe(false)
+})
+
+it.each(['holds', 'throws', 'is aborted'])('waiting for a condition unsubscribes once it %s', async (end) => {
+  const [controller, listeners] = [new AbortController(), new Set<() => void>()]
+  const test = vi.fn(() => false)
+  const subscribe = (changed: () => void) => {
+    listeners.add(changed)
+    return () => void listeners.delete(changed)
+  }
+  const waiting = until(test, subscribe, controller.signal).then(
+    () => 'holds',
+    (error: Error) => error.message,
+  )
+  test.mockImplementation(() => {
+    if (end === 'throws') throw new Error(end)
+    return end === 'holds'
+  })
+  for (const changed of listeners) changed()
+  if (end === 'is aborted') controller.abort(new Error(end))
+  expect([await waiting, listeners.size]).toEqual([end, 0])
 })

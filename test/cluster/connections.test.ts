@@ -13,7 +13,7 @@ function change(names: string[], gone: string[] = []): ConnectionChange {
   return { nodes: new Map(names.map((name) => [name, { name }])), changed: new Set(names), gone, immediate: false }
 }
 
-function setup(state: 'connecting' | 'waiting') {
+function setup(state: 'connecting' | 'waiting' | 'idle' | 'barred') {
   const [clock, wanted, ended, dialNow, stopFollowing] = [new FakeClock(), new Set<string>(), vi.fn(), vi.fn(), vi.fn()]
   const host = {
     clock,
@@ -102,4 +102,31 @@ it('custom connections forget the error and the queued dial of a node that is go
   connections.close()
   await turn()
   expect(clock.pending).toBe(0)
+})
+
+it.each(['idle', 'barred'] as const)(
+  'a node that is %s is not connecting, and its heartbeats start no dial',
+  async (state) => {
+    const { connections, dialNow, ended } = setup(state)
+    connections.answerHeartbeat(B)
+    connections.failed(atom(B), new Error('refused'))
+    expect([(await connections.states([B])).connecting, dialNow.mock.calls, ended.mock.calls]).toEqual([[], [], []])
+  },
+)
+
+it('custom connections disconnect only members, count queued dials, and report nothing after they close', async () => {
+  const [ended, disconnect, connect] = [vi.fn(), vi.fn(), vi.fn(() => new Promise<void>(() => {}))]
+  const functions = { connect, disconnect, list: () => [C] }
+  const connections = new CustomConnections(functions, new FakeClock(), () => 1000, {
+    ended,
+  } as unknown as TopologyReports)
+  expect([await connections.cut(B, signal), await connections.cut(C, signal)]).toEqual(['absent', 'cut'])
+  expect(disconnect).toHaveBeenCalledOnce()
+
+  const names = Array.from({ length: 33 }, (_, i) => `n${i}@host`)
+  await connections.apply(change(names), signal)
+  expect((await connections.states([...names, B], signal)).connecting).toEqual(names)
+  connections.close()
+  await turn()
+  expect([connect.mock.calls.length, ended.mock.calls]).toEqual([32, []])
 })

@@ -1,3 +1,4 @@
+import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { LiveNames } from '../../../src/cluster/strategies/live-names.ts'
@@ -70,4 +71,39 @@ describe('names received in heartbeats', () => {
     aborted.abort.abort(new Error('enough'))
     await expect(reason).rejects.toThrow('enough')
   })
+})
+
+it('only a quickly repeated heartbeat gets a reply, at most four times a second', () => {
+  const { clock, names } = open()
+  const isAnswered = (afterMs: number): boolean => {
+    let hasReplied = false
+    clock.advance(afterMs)
+    names.heartbeat('a', () => (hasReplied = true))
+    return hasReplied
+  }
+  expect([0, 100, 99, 0, 200, 49, 1].map(isAnswered)).toEqual([false, false, true, false, false, false, true])
+})
+
+it('a complete list of names is answered again only when a name arrives or expires', async () => {
+  const { abort, clock, names, next } = open()
+  clock.advance(1000)
+  await next()
+  const arrived = next()
+  names.heartbeat('a')
+  expect(await arrived).toMatchObject({ nodes: ['a'] })
+
+  const expired = next()
+  names.heartbeat('a')
+  names.expire()
+  await turn()
+  clock.advance(1000)
+  names.expire()
+  expect(await expired).toMatchObject({ nodes: [] })
+  abort.abort()
+})
+
+it('names are never complete while their source has a problem', async () => {
+  const { clock, names } = open()
+  clock.advance(1000)
+  expect((await names.answers(() => [new Error('cannot send')]).next()).value).toMatchObject({ whole: false })
 })
