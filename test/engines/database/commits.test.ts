@@ -30,7 +30,7 @@ function manualCommits() {
     signal: new AbortController().signal,
     context: { clock, name: 'main' },
     isRegistered: true,
-    isVerified: () => true,
+    isVerified: (): boolean => true,
     renew: vi.fn(async () => {}),
     committed: () => {},
     retry,
@@ -39,7 +39,7 @@ function manualCommits() {
       request: (run: (given: object) => unknown) => run(connection),
     },
   }
-  const feed = { follows: () => false, readBack: vi.fn() }
+  const feed = { follows: (_key: string): boolean => false, readBack: vi.fn() }
   const commits = new Commits(session as unknown as Session, () => feed, vi.fn())
 
   /** The results or the error code of each command that has settled, in that order. */
@@ -62,7 +62,7 @@ function manualCommits() {
     else reply?.resolve({ results, page: undefined, pollers: [] })
     await setImmediate()
   }
-  return { answer, clock, commits, outcomes, sent, session, write }
+  return { answer, clock, commits, feed, outcomes, sent, session, write }
 }
 
 describe('a group of commands', () => {
@@ -144,4 +144,61 @@ it("counts a key's writes as pending until the last one has settled, even with a
 
   await answer(REFUSAL)
   expect([await flushed, commits.hasPendingWrites]).toEqual(['flushed', false])
+})
+
+describe('a connection that no heartbeat has verified', () => {
+  it('carries no commit until one has', async () => {
+    const { sent, session, write } = manualCommits()
+    const heartbeat = deferred()
+    session.renew.mockReturnValue(heartbeat.promise)
+    session.isVerified = () => false
+    await write('a')
+    expect(sent).toEqual([])
+
+    session.isVerified = () => true
+    heartbeat.resolve()
+    await setImmediate()
+    expect(sent).toEqual(['1: a'])
+  })
+
+  it('cannot confirm a resend, which is then sent once more', async () => {
+    const { answer, outcomes, sent, session, write } = manualCommits()
+    await write('a')
+    await answer(LOST)
+    vi.spyOn(session, 'isVerified').mockReturnValueOnce(false)
+    await answer('7,')
+    expect([sent, outcomes]).toEqual([['1: a', '1: a', '1: a'], []])
+  })
+})
+
+it('a commit waits until earlier watches are registered', async () => {
+  const { sent, session, write } = manualCommits()
+  session.isRegistered = false
+  session.renew.mockReturnValue(deferred().promise)
+  await write('a')
+  expect(sent).toEqual([])
+})
+
+it('a group is read back in its own request only if every command needs that, and it is not a resend', async () => {
+  const { answer, clock, feed, write } = manualCommits()
+  feed.follows = (key) => key !== 'b'
+  await write('ab')
+  await answer('7,,8,')
+  expect(feed.readBack).not.toHaveBeenCalled()
+
+  clock.advance(500)
+  await write('c')
+  clock.advance(100)
+  await answer(LOST)
+  expect(feed.readBack).toHaveBeenCalledOnce()
+})
+
+it('a group ends before it exceeds 1 MiB, but a larger command is sent on its own', async () => {
+  const { answer, commits, sent } = manualCommits()
+  for (const [key, kib] of Object.entries({ a: 2000, b: 500, c: 500, d: 500 })) {
+    void commits.run([{ op: Op.put, key, value: Buffer.alloc(kib * 1024) }], { timeout: 1000 })
+  }
+  await setImmediate()
+  for (const results of ['1', '1,1']) await answer(results)
+  expect(sent).toEqual(['1: a', '2: bc', '3: d'])
 })

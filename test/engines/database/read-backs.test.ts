@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { ReadBacks } from '../../../src/engines/database/read-backs.ts'
+import { StoreError } from '../../../src/store/engine/store-error.ts'
 
 /** Starts a write for each key. `finish` ends one write's own wait, and the key `loading` has no copy yet. */
 function startWrites(keys: string[]) {
@@ -30,4 +31,12 @@ test('a write whose copy is loading keeps waiting, and delays no other write', a
   const finish = startWrites(['loading', 'a', 'b'])
   expect(await finish(2)).toEqual(['a', 'b'])
   expect(await finish(0)).toEqual(['a', 'b', 'loading'])
+})
+
+test.each([
+  ['ERR_STORE_REFUSED', 'ERR_TIMEOUT'],
+  ['ERR_NO_QUORUM', 'ERR_NO_QUORUM'],
+] as const)('a read that fails with %s fails its write with %s, because the write may exist', async (cause, code) => {
+  const readBacks = new ReadBacks({ catchUp: () => Promise.reject(new StoreError(cause, 'failed')) } as never)
+  await expect(readBacks.wait(1, ['a'])).rejects.toMatchObject({ code })
 })

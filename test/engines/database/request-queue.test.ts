@@ -57,3 +57,10 @@ test.each(['ERR_TIMEOUT', 'aborted', 'closed'])('work that ends as %s is told to
   else (outcome === 'closed' ? closed : caller).abort(outcome)
   expect([await result, told?.aborted, clock.pending]).toEqual([outcome, true, 0])
 })
+
+test('a request whose signal has already aborted is not sent', async () => {
+  const { session } = setUp()
+  const queue = new RequestQueue<string, string>(session, () => new Promise(() => {}))
+  await expect(async () => queue.add('a', { signal: AbortSignal.abort('aborted') })).rejects.toBe('aborted')
+  expect([...queue.requests]).toEqual([])
+})

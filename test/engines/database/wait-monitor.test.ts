@@ -60,3 +60,10 @@ test('a series of busy replies counts as one slow request, until it pauses for t
   }
   expect(askedAt).toEqual([2000, 7000])
 })
+
+test('overdue requests keep their connections while the first inquiry is in flight', async () => {
+  const { checkAt, explain, monitor } = setUp()
+  explain.mockReturnValue(new Promise(() => {}))
+  await checkAt(2000)
+  expect([monitor.current, monitor.isWorthWaiting(0)]).toEqual([undefined, true])
+})

@@ -1,4 +1,5 @@
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { LEASE_PREFIX, Op, type WriteStep } from '../../../src/engines/database/driver.ts'
 import { toVersion } from '../../../src/engines/database/encoding.ts'
 import { Writes } from '../../../src/engines/database/writes.ts'
@@ -14,9 +15,21 @@ async function setUp({ results = [] as string[], isActorStore = false, keep = 'a
   onTestFinished(() => cluster.close())
   const [host] = cluster.nodes
   const name = isActorStore ? internalsOf(host!).actorStore : 'shop'
-  const context = { host, name, clock: new FakeClock(), terms: {}, options: { keep } }
-  const session = { context, signal: new AbortController().signal, predatesRewind: () => false }
-  const feed = { follows: () => false, fences: new Map([[4, 'holder']]) }
+  const clock = new FakeClock()
+  const context = { host, name, clock, terms: {}, options: { keep, lease: 5000 } }
+  const session = {
+    context,
+    signal: new AbortController().signal,
+    pool: { driver: {} },
+    predatesRewind: (): boolean => false,
+  }
+  const feed = {
+    follows: (_key: string): boolean => false,
+    fences: new Map([[4, 'holder']]),
+    catchUp: vi.fn(async () => {}),
+    whileLoading: (_: unknown, wait: () => unknown) => wait(),
+  }
+  const reads = { get: async () => undefined }
 
   /** The operation and key of each step, for each commit. */
   const commits: string[][][] = []
@@ -24,7 +37,13 @@ async function setUp({ results = [] as string[], isActorStore = false, keep = 'a
     commits.push(steps.map(({ op, key }) => [op, key]))
     return steps.map((_, i) => (i === 0 ? '9' : (results[i - 1] ?? '')))
   }
-  return { commits, writes: new Writes(session as never, { run } as never, feed as never, {} as never) }
+  return {
+    clock,
+    commits,
+    feed,
+    session,
+    writes: new Writes(session as never, { run } as never, feed as never, reads as never),
+  }
 }
 
 describe('a deletion', () => {
@@ -83,4 +102,60 @@ describe('a conditional write', () => {
       [BEGIN, [Op.check, 'a'], [Op.put, 'a']],
     ])
   })
+})
+
+describe('a write', () => {
+  const put = { kind: 'put', key: 'a', value: 1 } as const
+
+  it('checks its guard, and sets the lifetime of an owned key in a step of its own', async () => {
+    const { commits, writes } = await setUp()
+    await writes.submit([{ ...put, expected: toVersion(3), keepsOwner: true }], {}, { op: Op.check, key: 'guard' })
+    expect(commits).toEqual([[BEGIN, [Op.check, 'guard'], [Op.check, 'a'], [Op.keepValue, 'a'], [Op.keepExpiry, 'a']]])
+  })
+
+  it('looks for an unknown fencing token in the change log, and is not sent if the token is not there', async () => {
+    const { commits, feed, writes } = await setUp()
+    feed.catchUp.mockImplementation(async () => void feed.fences.set(5, 'new holder'))
+    await writes.submit([put], { fence: 5 })
+    await expect(writes.submit([put], { fence: 6 })).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
+    expect(commits).toEqual([[BEGIN, [Op.check, 'new holder'], [Op.put, 'a']]])
+  })
+
+  it('waits for its followed keys to be read back, with what remains of its timeout', async () => {
+    const { clock, feed, writes } = await setUp()
+    feed.follows = (key) => key !== 'b'
+    feed.catchUp.mockReturnValue(new Promise(() => {}))
+    const outcome = writes.submit([put, { ...put, key: 'b' }], { timeout: 100 }).catch(({ code }) => code)
+    clock.advance(40)
+    await setImmediate()
+    clock.advance(59)
+    expect([feed.catchUp.mock.calls, clock.pending]).toEqual([[[9, ['a']]], 1])
+    clock.advance(1)
+    expect([clock.pending, await outcome]).toEqual([0, 'ERR_TIMEOUT'])
+  })
+
+  it.for([true, false])('fails if a rewind has lost it (followed: %s)', async (isFollowed) => {
+    const { feed, session, writes } = await setUp()
+    feed.follows = () => isFollowed
+    session.predatesRewind = () => true
+    await expect(writes.submit([put], {})).rejects.toThrow('may have been lost')
+  })
+
+  it('removes no expired row first if it expects no version, or its key is internal', async () => {
+    const { commits, writes } = await setUp({ keep: 'none' })
+    await writes.submit([{ ...put, expected: 'absent' }], {})
+    await writes.submit([{ ...put, key: '\0internal', expected: toVersion(3) }], {})
+    expect(commits).toHaveLength(2)
+  })
+})
+
+it.for([
+  [['5:1000'], {}, { value: 5, expiresAt: 1000 }],
+  [['5:'], { keepsExpiry: true }, { value: 5, expiresAt: undefined }],
+  [['5:1000'], { ttl: 10 }, { value: 5, expiresAt: 1000 }],
+  [['3', '', '', '10', '', '6:2000'], { keepsExpiry: true, ttl: 10 }, { value: 6, expiresAt: 2000 }],
+  [[''], {}, undefined],
+] as const)('an increment reads its counter from the results %j', async ([results, options, counter]) => {
+  const { writes } = await setUp({ results: [...results] })
+  expect(await writes.incrementWithExpiry('a', 1, options)).toEqual(counter)
 })

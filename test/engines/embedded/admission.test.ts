@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { type Deferred, deferred } from '../../../src/base/wait.ts'
 import { Admission } from '../../../src/engines/embedded/admission.ts'
 import type { Request } from '../../../src/engines/embedded/replication/log/messages.ts'
-import type { EngineContext } from '../../../src/store/engine/engine.ts'
+import type { Delete, EngineContext, Put } from '../../../src/store/engine/engine.ts'
 import { randomRuns, takeAny } from '../../support/random-runs.ts'
 
 const LIMIT = 3
@@ -36,4 +36,26 @@ it('each peer has its own limit of pending checks, and both allowed and refused 
       }
     }
   }
+})
+
+it('only guarded keys are checked, wherever they are in a batch, and they cannot be incremented', async () => {
+  const checked: unknown[] = []
+  const host = { name: 'self', serviceHost: { limits: { storeRequests: LIMIT } } }
+  const admit = async ({ kind, key }: Put | Delete, node: string) => void checked.push(`${node} ${kind} ${key}`)
+  const context = { host, guarded: 'guarded', admit } as unknown as EngineContext
+  const admission = new Admission(context, { read: () => ({ value: 1, shared: true }) })
+  const writes = ['plain', 'guarded:1'].map((key) => ({ kind: 'put', key, value: 1, bytes: Buffer.alloc(1) }) as const)
+  const operations = [
+    { kind: 'write', writes },
+    { kind: 'increment', key: 'guarded' },
+    { kind: 'increment', key: 'plain' },
+  ]
+  const requests = operations.map((operation) => ({ operation }) as unknown as Request)
+  expect(requests.map((request) => admission.hasGuardedKey(request))).toEqual([true, true, false])
+
+  await admission.admitOwn({ kind: 'batch', writes })
+  await admission.admitOwn({ kind: 'delete', key: 'guarded:2' })
+  const verdicts = await Promise.all(requests.slice(0, 2).map((request) => admission.checkPeerRequest(request, 'b')))
+  expect(verdicts).toMatchObject([undefined, { code: 'ERR_STORE_REFUSED' }])
+  expect(checked).toEqual(['self put guarded:1', 'self delete guarded:2', 'b put guarded:1'])
 })

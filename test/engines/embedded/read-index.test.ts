@@ -9,9 +9,9 @@ function setUp() {
   const events: string[] = []
   const replica = {
     now: 0,
-    leader: 'a',
+    leader: 'a' as string | undefined,
     options: { self: 'self', heartbeat: 1000 },
-    requests: { hasSent: () => true },
+    requests: { hasSent: (): boolean => true },
     table: { lastApplied: version(5) },
     peers: new Map([['follower', { client: 'follower#1' }]]),
     confirmedId: 0,
@@ -78,4 +78,29 @@ it('a loader answers a steady stream of requests, and drops them when their foll
   ])
   ask(5)
   expect(advance({ confirmedId: 5, peers: new Map([['follower', { client: 'follower#2' }]]) })).toEqual([])
+})
+
+it.each([
+  ['a loader is known', { leader: undefined }],
+  ["this node's earlier writes are sent", { requests: { hasSent: () => false } }],
+])('a read asks nobody until %s', (_, obstacle) => {
+  const { read, advance } = setUp()
+  read('read')
+  expect(advance(obstacle)).toEqual([])
+  expect(advance({ leader: 'a', requests: { hasSent: () => true } })).toEqual(['1 to a'])
+})
+
+it("a loader's own read waits for its confirmation without a message, and asks the next loader after a failover", () => {
+  const { read, advance } = setUp()
+  read('first')
+  read('second')
+  expect([advance({ leader: 'self' }), advance({ confirmedId: 1 })]).toEqual([[], ['first done']])
+  expect(advance({ leader: 'a' })).toEqual(['2 to a'])
+})
+
+it('a loader ignores strangers and repeated requests, and does not hide an old request behind an unconfirmed one', () => {
+  const { index, advance } = setUp()
+  index.receive('stranger', { kind: 'read-index', id: 1 })
+  for (const id of [1, 3, 2]) index.receive('follower', { kind: 'read-index', id })
+  expect([0, 1, 3].map((confirmedId) => advance({ confirmedId }))).toEqual([[], ['1 to follower'], ['3 to follower']])
 })

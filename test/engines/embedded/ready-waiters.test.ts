@@ -12,7 +12,12 @@ function setUp() {
   const lifecycle = { phase: 'opening', isReady: false, deadlines: { lockedDirectory: 1000 } }
   const context = { clock, name: 'shop', options: { lease: 5000 } } as unknown as EngineContext
   const replica = { ready: false, nodes: [] } as unknown as Replica
-  return { clock, lifecycle, waiters: new ReadyWaiters(context, lifecycle as unknown as StoreLifecycle, replica) }
+  return {
+    clock,
+    lifecycle,
+    replica,
+    waiters: new ReadyWaiters(context, lifecycle as unknown as StoreLifecycle, replica),
+  }
 }
 
 it.each([
@@ -39,4 +44,53 @@ it('the time that a call waits for the store to open is deducted from its timeou
   lifecycle.phase = 'open'
   waiters.check()
   expect([await opened, clock.pending]).toEqual([{ timeout: 300 }, 0])
+})
+
+it.each(['enough nodes have joined', 'the store closes'])('a wait for other nodes ends when %s', async (event) => {
+  const { clock, lifecycle, replica, waiters } = setUp()
+  lifecycle.isReady = true
+  Object.assign(replica, { nodes: ['b'] })
+  const ready = waiters.ready({ nodes: 2 }).then(() => 'ended')
+  expect(await Promise.race([ready, setImmediate('waiting')])).toBe('waiting')
+
+  if (event === 'the store closes') lifecycle.phase = 'closed'
+  else Object.assign(replica, { nodes: ['b', 'c'] })
+  waiters.check()
+  expect([await ready, clock.pending]).toEqual(['ended', 0])
+})
+
+it.each([
+  ['the delivery of a snapshot', false, 'waiting'],
+  ['ordinary replication', true, 'ERR_TIMEOUT'],
+])('only the initial sync restarts the default timeout: %s', async (_, isSynced, expected) => {
+  const { clock, replica, waiters } = setUp()
+  Object.assign(replica, { ready: isSynced })
+  const ready = waiters.ready({ nodes: 1 }).catch(({ code }) => code)
+  clock.advance(5000)
+  if (isSynced) waiters.received({ kind: 'append', entries: [{}] } as unknown as ReplicaMessage, clock.now())
+  waiters.check(!isSynced)
+  clock.advance(5000)
+  expect(await Promise.race([ready, setImmediate('waiting')])).toBe(expected)
+})
+
+it.each([
+  ['disk', 'ERR_STORE_DISK'],
+  ['lock', 'ERR_STORE_LOCKED'],
+])('a wait that times out because of the %s fails with %s', async (obstacle, code) => {
+  const { clock, lifecycle, waiters } = setUp()
+  Object.assign(lifecycle, { obstacle, missing: 'the reason' })
+  const opened = waiters.opened({})
+  clock.advance(1000)
+  await expect(opened).rejects.toMatchObject({ code })
+})
+
+it('loading a directory extends the default timeout, but not an aborted wait', async () => {
+  const { clock, lifecycle, waiters } = setUp()
+  Object.assign(lifecycle, { obstacle: 'loading' })
+  const caller = new AbortController()
+  const opened = waiters.opened({ signal: caller.signal })
+  clock.advance(1000)
+  await setImmediate()
+  caller.abort('aborted')
+  await expect(opened).rejects.toBe('aborted')
 })

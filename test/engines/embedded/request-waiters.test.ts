@@ -49,3 +49,30 @@ it('each request ends once, is withdrawn if its caller gives up, and leaves no t
     expect([events.sort(), waiters.isEmpty, clock.pending]).toEqual([expected.sort(), true, 0])
   }
 })
+
+function setUp() {
+  const [clock, events] = [new FakeClock(), [] as unknown[]]
+  const options = { heartbeat: HEARTBEAT_MS } as EngineOptions
+  const record = (event: unknown) => events.push(event)
+  const waiters = new RequestWaiters<string>({ clock, options }, () => new Error('timeout'), record)
+  const add = (timeout: number, signal?: AbortSignal) => waiters.add(1, 'key', { timeout, signal }, record, record)
+  return { add, clock, events, waiters }
+}
+
+it('a short timeout expires without a tick, and an invalid one is rejected', () => {
+  const { add, clock, events } = setUp()
+  for (const timeout of [-1, Number.NaN]) expect(() => add(timeout)).toThrow('timeout')
+  add(0)
+  clock.advance(0)
+  expect(events).toEqual([1, new Error('timeout')])
+})
+
+it('a caller that is registered again is withdrawn under its new number', () => {
+  const { add, events, waiters } = setUp()
+  const caller = new AbortController()
+  add(1000, caller.signal)
+  waiters.addAgain(waiters.take(1)!, 2)
+  expect(waiters.oldest).toBe(2)
+  caller.abort('aborted')
+  expect([events, waiters.isEmpty]).toEqual([[2, 'aborted'], true])
+})

@@ -106,3 +106,10 @@ describe('replies', () => {
 it('keeps serving while its node leaves, because the instance keeps its role until then', () => {
   expect(serviceEndpoint().endpoint.process.servesWhileLeaving).toBe(true)
 })
+
+it('rejects a call with an invalid number or an oversized client ID', () => {
+  const { admitted, call } = serviceEndpoint()
+  expect(() => call('b', [1, 1.5])).toThrow('invalid call')
+  expect(() => call('b'.repeat(2561), [1])).toThrow('invalid call')
+  expect(admitted).toEqual([])
+})

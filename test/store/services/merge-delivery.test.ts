@@ -31,7 +31,7 @@ function mergeDelivery(merge: (changes: MergeChanges) => unknown = () => {}) {
     after: (delayMs: number, run: () => void) => void clock.after(delayMs, run),
   }
   const draft = { count: 0, size: 0, remove: (key: string) => store.delete(key) }
-  const processor = { draft, changed: () => {}, whenStored: later, atomically: (run: () => unknown) => run() }
+  const processor = { draft, changed: vi.fn(), whenStored: later, atomically: (run: () => unknown) => run() }
   const delivery = new MergeDelivery(host, processor as unknown as CallProcessor)
 
   /** Adds changes to a change set. Each letter of `keys` is a key. */
@@ -44,7 +44,7 @@ function mergeDelivery(merge: (changes: MergeChanges) => unknown = () => {}) {
     }
   }
   const discardedKeys = () => discarded.mock.calls.map(([key]) => key)
-  return { clock, delivery, discardedKeys, failed, merged, setAside, store }
+  return { clock, delivery, discardedKeys, failed, host, merged, processor, setAside, store }
 }
 
 describe('a change set', () => {
@@ -115,4 +115,73 @@ it('discards and reports only the changes that a failing `merge` has not finishe
   setAside(1, 'abc')
   clock.advance(0)
   expect([discardedKeys(), failed.mock.calls, store.size]).toEqual([['b', 'c'], [[2, error]], 0])
+})
+
+it('ignores the writes to other keys, and delivers nothing of another service', () => {
+  const { clock, delivery, failed, merged, setAside, store } = mergeDelivery()
+  const other = sealKey('other', new Version(1, 'b', 1))
+  for (const { key, bytes } of changeSetEntries(other, [{ key: 'x', bytes: Buffer.from('value') }])) {
+    store.set(key, bytes)
+    delivery.added(key)
+  }
+  expect([delivery.isPending, clock.pending]).toEqual([false, 0])
+
+  setAside(1, 'a')
+  clock.advance(2 * STALLED_MERGE_MS)
+  expect([merged, store.size, failed.mock.calls]).toEqual([['a'], 2, []])
+})
+
+it.each(['arrives while the instance runs', 'predates the instance'])('delivers an unsealed set that %s', (when) => {
+  const { clock, delivery, merged, setAside, store } = mergeDelivery()
+  if (when === 'predates the instance') {
+    const earlier = mergeDelivery()
+    earlier.setAside(1, 'a', false)
+    for (const [key, bytes] of earlier.store) store.set(key, bytes)
+    delivery.start()
+  } else setAside(1, 'a', false)
+  clock.advance(STALLED_MERGE_MS)
+  expect(merged).toEqual(['a'])
+})
+
+it('discards and reports the changes of an async `merge` that rejects, which is pending until then', async () => {
+  const error = new Error('cannot merge')
+  const { clock, delivery, discardedKeys, failed, setAside } = mergeDelivery(() => Promise.reject(error))
+  setAside(1, 'ab')
+  clock.advance(0)
+  expect(delivery.isPending).toBe(true)
+  await setImmediate()
+  expect([discardedKeys(), failed.mock.calls]).toEqual([['a', 'b'], [[2, error]]])
+})
+
+it('discards a change that cannot be decoded, merges the others, and schedules a write for the removals', () => {
+  const { clock, discardedKeys, host, merged, processor, setAside, store } = mergeDelivery()
+  vi.spyOn(host, 'decode').mockImplementationOnce(() => {
+    throw new Error('invalid term')
+  })
+  setAside(1, 'ab')
+  clock.advance(0)
+  expect([discardedKeys(), merged, store.size]).toEqual([['a'], ['b'], 0])
+  expect(processor.changed).toHaveBeenCalled()
+})
+
+it.each([{ count: 5000 }, { size: 8 * 1024 * 1024 }])('waits for a pending write with %j', (pending) => {
+  const { clock, merged, processor, setAside } = mergeDelivery()
+  const whenStored = vi.spyOn(processor, 'whenStored').mockImplementationOnce(() => {})
+  Object.assign(processor.draft, pending)
+  setAside(1, 'a')
+  clock.advance(0)
+  expect(merged).toEqual([])
+
+  Object.assign(processor.draft, { count: 0, size: 0 })
+  whenStored.mock.lastCall?.[0]()
+  expect(merged).toEqual(['a'])
+})
+
+it('merges a change set only once the previous one is committed', () => {
+  const { clock, merged, processor, setAside } = mergeDelivery()
+  processor.whenStored = () => {}
+  setAside(1, 'a')
+  setAside(2, 'b')
+  clock.advance(0)
+  expect(merged).toEqual(['a'])
 })

@@ -74,3 +74,25 @@ it('with members, the quota is what a majority has room for', () => {
   notify('c', DISK_FAULT_QUOTA)
   expect(replica.quota).toMatchObject({ bytes: 1000, failedMember: 'c' })
 })
+
+it('a node without a directory says so once, and cannot stand in for a disk', () => {
+  const { notify, replica, sent } = setUp(['b'])
+  Object.assign(replica.options, { durable: false })
+  for (const limit of [2000, 3000]) notify('b', limit)
+  expect([sent, replica.quota.bytes]).toEqual([['-2'], 3000])
+})
+
+it('a node with a directory announces nothing before it has measured, and ignores an invalid notice', () => {
+  const { fill, notify, replica, sent } = setUp(['b'])
+  for (const limit of [2000, Number.NaN, -3]) notify('b', limit)
+  expect(sent).toEqual([])
+  fill(0)
+  expect(replica.quota.bytes).toBe(2000)
+})
+
+it('a disk without any room is left to be reported as a failure', () => {
+  const { fill, problems, quota } = setUp()
+  fill(800)
+  quota.measured(0, '/data')
+  expect(problems()).toEqual([])
+})

@@ -1,8 +1,8 @@
 import type { NatsConnection } from '@nats-io/transport-node'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { NatsInterests } from '../../../../src/engines/nats/pubsub/interests.ts'
 import { covers, Subjects } from '../../../../src/engines/nats/pubsub/packet.ts'
-import type { Sequences } from '../../../../src/engines/nats/pubsub/receiver.ts'
+import { Sequences } from '../../../../src/engines/nats/pubsub/receiver.ts'
 import { randomRuns } from '../../../support/random-runs.ts'
 
 const SUBJECTS = new Subjects('test', 'chat')
@@ -55,4 +55,76 @@ it('the server has a subscription that covers each topic and pattern in use, and
     interests.close()
     expect(server.subjects()).toEqual([])
   }
+})
+
+const ROOM = SUBJECTS.ofTopic('room:1').subject
+
+/** Interests on a server that never finishes draining. */
+function setUp() {
+  const subscriptions: { subject: string; closed: boolean; callback(error: Error | null, message?: object): void }[] =
+    []
+  const subscribe = (subject: string, { callback }: Pick<(typeof subscriptions)[number], 'callback'>) => {
+    const entry = { subject, callback, closed: false }
+    subscriptions.push(entry)
+    return { isClosed: () => entry.closed, unsubscribe: () => (entry.closed = true), drain: async () => {} }
+  }
+  const connection = { subscribe } as unknown as NatsConnection
+  const [sequences, receive] = [new Sequences(() => undefined), vi.fn()]
+  const interests = new NatsInterests(SUBJECTS, sequences, receive)
+  interests.open(connection)
+  const hasRoom = () => subscriptions.some(({ subject, closed }) => subject === ROOM && !closed)
+  return { connection, hasRoom, interests, receive, sequences, subscriptions }
+}
+
+it('a topic under a wildcard gets its own subscription only if the server refuses the wildcard', () => {
+  const { hasRoom, interests, subscriptions } = setUp()
+  interests.set('pattern', '*', true)
+  interests.set('topic', 'room:1', true)
+  expect(hasRoom()).toBe(false)
+  for (const { callback } of [...subscriptions]) callback(new Error('refused'))
+  expect(hasRoom()).toBe(true)
+})
+
+it('a reconnect restores a refused wildcard, which then covers new topics again', () => {
+  const { connection, hasRoom, interests, subscriptions } = setUp()
+  interests.set('pattern', '*', true)
+  const refused = subscriptions.splice(0)
+  for (const subscription of refused) Object.assign(subscription, { closed: true }).callback(new Error('refused'))
+  interests.open(connection)
+  interests.set('topic', 'room:1', true)
+  expect([subscriptions.length, hasRoom()]).toEqual([refused.length, false])
+})
+
+it('a draining wildcard delivers only the topics that are still in use', () => {
+  const { interests, receive, subscriptions } = setUp()
+  interests.set('pattern', '*', true)
+  interests.set('topic', 'room:1', true)
+  interests.set('pattern', '*', false)
+  for (const topic of ['room:1', 'room:2']) subscriptions[0]?.callback(null, SUBJECTS.ofTopic(topic))
+  expect(receive.mock.calls).toMatchObject([[{ subject: ROOM }]])
+})
+
+it.each([
+  ['room:1', '*'],
+  ['*', 'room:1'],
+])("a subject's sequence numbers outlast the subscription to %s, but not the last one, to %s", (...names) => {
+  const { interests, sequences } = setUp()
+  const set = (name: string, on: boolean) => interests.set(name === '*' ? 'pattern' : 'topic', name, on)
+  for (const name of names) set(name, true)
+  const [stream, unrelated] = [sequences.of(ROOM), sequences.of('unrelated')]
+
+  const isKept = names.map((name) => {
+    set(name, false)
+    return sequences.of(ROOM) === stream
+  })
+  expect([isKept, sequences.of('unrelated') === unrelated]).toEqual([[true, false], true])
+})
+
+it('a reconnect does not restore withdrawn or closed subscriptions', () => {
+  const { connection, interests, subscriptions } = setUp()
+  interests.keep(SUBJECTS.members)
+  interests.set('topic', 'room:1', true)
+  interests.close()
+  interests.open(connection)
+  expect(subscriptions.filter(({ closed }) => !closed)).toEqual([])
 })
