@@ -1,7 +1,10 @@
 import { once } from 'node:events'
-import { setTimeout } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { setImmediate, setTimeout } from 'node:timers/promises'
+import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
+import { Leader } from '../../../src/store/locks/leader.ts'
+import { Singleton, type StartSingleton } from '../../../src/store/locks/singleton.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
 
 it("logs an error in a singleton's cleanup, but not its abort", async () => {
@@ -45,3 +48,57 @@ it.each(['leader', 'store', 'node'] as const)(
     expect(changes).toEqual([[undefined, false]])
   },
 )
+
+/** A singleton that gets its role at once, and is not restarted because the clock stands still. */
+async function runAlone(start: StartSingleton) {
+  const [role, failed] = [new AbortController(), vi.fn()]
+  const request = { fence: 1, signal: role.signal, abort: (reason: unknown) => role.abort(reason) }
+  const roles = { ready() {}, hold: (_kind: string, _name: string, use: (it: object) => unknown) => use(request) }
+  const singleton = new Singleton({ clock: new FakeClock() } as never, roles as never, 'job', start, failed)
+  await setImmediate()
+  return { failed, singleton }
+}
+
+it('aborts the work of a singleton whose start has failed', async () => {
+  const error = new Error('cannot start')
+  let signal: AbortSignal | undefined
+  const { failed, singleton } = await runAlone((handle) => {
+    signal = handle.signal
+    throw error
+  })
+  expect([signal?.reason, singleton.isRunning, failed.mock.calls]).toEqual([error, false, [[error]]])
+  await singleton.close()
+})
+
+it.each([Symbol.dispose, Symbol.asyncDispose])('stops a singleton with %s only when it closes', async (method) => {
+  const dispose = vi.fn()
+  const instance = { [method]: dispose }
+  const { singleton } = await runAlone(async () => instance)
+  expect([singleton.isRunning, dispose.mock.contexts]).toEqual([true, []])
+  await singleton.close()
+  expect([singleton.isRunning, dispose.mock.contexts]).toEqual([false, [instance]])
+})
+
+it.each([false, true])("does not log a singleton that throws its signal's reason (as a cause: %s)", async (isCause) => {
+  const { failed, singleton } = await runAlone(async ({ signal }) => {
+    await once(signal, 'abort')
+    throw isCause ? new Error('stopped', { cause: signal.reason }) : signal.reason
+  })
+  await singleton.close()
+  expect(failed).not.toHaveBeenCalled()
+})
+
+it('a leader emits a change for each new fencing token, and is not this node if a namesake holds the role', async () => {
+  const [holder, stop, changed] = [vi.fn().mockReturnValue({ node: 'a', fence: 1 }), vi.fn(), vi.fn()]
+  const roles = { holder, onChange: vi.fn().mockReturnValue(stop), isHeldByNamesake: vi.fn().mockReturnValue(false) }
+  const leader = new Leader({} as never, roles as never, 'a', 'billing', false).on('change', changed)
+  for (const fence of [1, 2, 2]) {
+    holder.mockReturnValue({ node: 'a', fence })
+    roles.onChange.mock.lastCall?.[2]()
+  }
+  expect([changed.mock.calls, leader.isSelf]).toEqual([[['a']], true])
+
+  roles.isHeldByNamesake.mockReturnValue(true)
+  await leader.close()
+  expect([leader.isSelf, stop.mock.calls.length]).toEqual([false, 1])
+})

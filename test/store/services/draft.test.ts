@@ -156,3 +156,61 @@ it.for(['finish', 'rollBack'] as const)("does not attribute a handler's timer to
   draft[end](call)
   expect(await attributed).toBeUndefined()
 })
+
+it('an iteration shows the changes that are made or written while it is paused', () => {
+  const { draft } = draftOver({ a: 1, b: 1, c: 1 })
+  const entries = draft.entries()
+  entries.next()
+  draft.set('b', 2)
+  draft.take()
+  draft.set('c', undefined)
+  expect([...entries]).toEqual([
+    ['b', 2],
+    ['c', undefined],
+  ])
+})
+
+it.each([0, 1])('two overlapping calls that both fail restore the stored value, if call %i fails first', (first) => {
+  const { draft, start } = draftOver()
+  const calls = ['first', 'second'].map((value) => start(() => draft.set('key', value, 10)))
+  for (const index of [first, 1 - first]) draft.rollBack(calls[index] as Transaction)
+  expect([draft.read('key'), draft.count, draft.size]).toEqual(['stored', 0, 0])
+})
+
+it("a call's success does not keep a later call's change to the same key from being rolled back", () => {
+  const { draft, start } = draftOver()
+  const [first, second] = [start(() => draft.set('key', 'first')), start(() => draft.set('key', 'second'))]
+  draft.finish(first)
+  draft.rollBack(second)
+  expect(draft.read('key')).toBe('first')
+})
+
+it('a change that becomes visible again after a rollback still takes its readers with it', () => {
+  const { draft, start } = draftOver()
+  const writer = start(() => draft.set('key', 'first'))
+  draft.rollBack(start(() => draft.set('key', 'second')))
+  const reader = start(() => draft.read('key'))
+  expect(draft.rollBack(writer)).toEqual([reader])
+})
+
+it('a call that reads its own change is final as soon as it finishes', () => {
+  const { draft, start } = draftOver()
+  const call = start(() => [draft.set('key', 1), draft.read('key')])
+  draft.finish(call)
+  expect(call.outcome).toBe('final')
+})
+
+it('a failed call is not retried because it has read a change of one of its own readers', () => {
+  const { draft, start } = draftOver()
+  const failed = start(() => draft.set('a', 1))
+  const reader = start(() => draft.set('b', draft.read('a')))
+  draft.read('b', failed)
+  expect([draft.rollBack(failed), failed.isInvalid]).toEqual([[reader], false])
+})
+
+it('a reader of two failed calls is reported only once', () => {
+  const { draft, start } = draftOver()
+  const writers = ['a', 'b'].map((key) => start(() => draft.set(key, 1)))
+  const reader = start(() => [draft.read('a'), draft.read('b')])
+  expect(writers.map((writer) => draft.rollBack(writer))).toEqual([[reader], []])
+})

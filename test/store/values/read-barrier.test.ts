@@ -226,3 +226,12 @@ describe('a batch of strict reads', () => {
     expect(requests[2]?.signal.aborted).toBe(false)
   })
 })
+
+it('a probe that has failed is replaced by the next read that times out', async () => {
+  const { fallbackDelay, requests } = manualBarrier()
+  await fallbackDelay()
+  requests[0]?.reject(new Error('disconnected'))
+  await setImmediate()
+  expect([await fallbackDelay(), await fallbackDelay()]).toEqual([25, 25])
+  expect(requests.slice(1).map(({ signal }) => signal.aborted)).toEqual([false, true])
+})
