@@ -90,3 +90,17 @@ describe('a stream', () => {
     expect(sources.filter(({ destroyed }) => !destroyed)).toEqual([])
   })
 })
+
+it('counts each item that it sends as progress', async () => {
+  const { owner, pull } = upload(numbers(3))
+  await pull(0, 0)
+  expect(owner.progressed).toHaveBeenCalledTimes(4)
+})
+
+it('tells the provider what kind of source each upload is, and uploads no other argument', () => {
+  const file = { ...numbers(), size: 1, type: 'text/plain' }
+  const streams = [new Readable(), new Readable({ encoding: 'utf8' }), Readable.from([]), new ReadableStream()]
+  const { uploads } = upload(null, {}, numbers(), new Blob([]), file, ...streams)
+  expect(uploads.headers.map(({ kind }) => kind).join(' ')).toBe('iterable file file bytes objects objects web')
+  uploads.close()
+})

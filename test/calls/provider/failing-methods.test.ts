@@ -59,3 +59,10 @@ it("takes a stream that has lasted 10 seconds as a success, but not as another m
   methods.succeeded(other)
   expect(ages.size).toBe(0)
 })
+
+it("ignores the success of another module's method with the same name", () => {
+  const { ages, fail, methods } = setup()
+  fail(5)
+  methods.succeeded({ module: 'stock', method: 'get' } as ServedCall)
+  expect(ages.size).toBe(1)
+})

@@ -52,3 +52,22 @@ it('reports a call that holds its slot 10 seconds after its end, and drops one t
   expect([reported, logged]).toEqual([['m.slot', 'm.slot'], ['m.slot']])
   expect(served.list().map(({ method }) => method)).toEqual(['slot', 'counted', 'running'])
 })
+
+it('neither waits for nor watches a call whose code has not started', async () => {
+  const clock = new FakeClock()
+  const served = new ServedCalls({ options: { clock } } as unknown as NodeCore)
+  served.watchClosing(served.add({ module: '' } as ServedEntry['call']))
+  expect([clock.pending, await Promise.race([served.whenClosed(), turn('waiting')])]).toEqual([0, undefined])
+})
+
+it('logs a canceled call that keeps running, but not a finished one that holds no slot', () => {
+  const clock = new FakeClock()
+  const logged: string[] = []
+  const logger = { warn: ({ method }: { method: string }) => logged.push(method) }
+  const served = new ServedCalls({ options: { clock, logger } } as unknown as NodeCore)
+  for (const method of ['canceled', 'finished']) {
+    served.watchClosing(served.add({ module: 'm', method, isCanceled: method === 'canceled' } as ServedEntry['call']))
+  }
+  clock.advance(10_000)
+  expect(logged).toEqual(['m.canceled'])
+})
