@@ -31,3 +31,47 @@ describe('the data of a node', () => {
     expect(node.column()).toMatchObject(counted(40))
   })
 })
+
+describe('a node that has reported', () => {
+  function reported(): KnownNode {
+    const node = new KnownNode('a@h', false, 0)
+    for (const at of [1000, 2000]) node.applyReport(makeReport('a@h', [{ to: 'b@h', totals: counted(at) }], { at }), at)
+    return node
+  }
+
+  it('keeps its connections while it is only late, but not after another failure', () => {
+    const node = reported()
+    expect(node).toMatchObject({ confirmed: true, answeredAt: 2000, answer: { state: 'answers' } })
+    node.fail('late', 'slow')
+    expect([node.answer, node.sees]).toEqual([{ state: 'late', at: 2000, reason: 'slow' }, new Set(['b@h'])])
+    node.fail('refused', 'no')
+    expect([node.sees, node.column()]).toEqual([undefined, undefined])
+  })
+
+  it('loses its connections and rates when it disconnects, and computes no rate across the gap', () => {
+    const node = reported()
+    node.rtt = { last: 1 } as KnownNode['rtt']
+    node.disconnected()
+    node.markAsTsunagi()
+    expect(node).toMatchObject({ sees: undefined, rtt: undefined, confirmed: false })
+    expect(node.facts).toEqual({ ...reported().facts, traffic: null, cpu: null })
+
+    node.applyReport(makeReport('a@h', [{ to: 'b@h', totals: counted(3000) }], { at: 3000 }), 3000)
+    expect(node.facts.traffic).toBeNull()
+  })
+
+  it('gets a new clock correction only if the offset changes by over a second, or the node restarts', () => {
+    const node = reported()
+    const correct = (at: number, run = 'run') => node.compareClocks({ at, run }, 10_000, 8000)
+    // A time between the request and its response is no sign of an offset.
+    expect([correct(8500), correct(11_000), correct(11_001), correct(10_500)]).toEqual([0, 0, 1001, 1001])
+    expect([correct(10_500, 'new'), correct(5000)]).toEqual([500, -3000])
+    expect(node.ahead).toEqual({ least: -5000, most: -3000 })
+  })
+})
+
+it('a state dates from when the node entered it', () => {
+  const node = new KnownNode('a@h', false, 0)
+  for (const now of [1000, 2000]) node.setState('connected', now)
+  expect(node).toMatchObject({ state: 'connected', since: 1000, isBeam: false, isTsunagi: false })
+})

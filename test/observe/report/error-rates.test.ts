@@ -1,12 +1,17 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { Conditions } from '../../../src/base/conditions.ts'
+import { TIMED_OUT_CALLS, TIMED_OUT_PROVIDER } from '../../../src/erlang/process/timed-out-calls.ts'
 import { ErrorRates } from '../../../src/observe/report/error-rates.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
-function setUp() {
+function setUp(areErrorsUnexpected = false) {
   const clock = new FakeClock()
   const conditions = new Conditions(clock)
-  const rates = new ErrorRates(conditions, { countUnexpected: () => 0 }, clock.now())
+  const rates = new ErrorRates(
+    conditions,
+    { countUnexpected: () => (areErrorsUnexpected ? counts.error : 0) },
+    clock.now(),
+  )
   const name = { module: 'shop', method: 'pay', isActor: false }
   const counts = { ...name, ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0, latency: [], totalMs: 0 }
 
@@ -47,4 +52,55 @@ describe('a method', () => {
     expect([run(15, 0, 100), run(5, 0, 0), run(5, 0, 0), run(5, 99, 1), run(30, 99, 1)].flat()).toEqual([])
     expect(run(40, 1, 1)).toEqual([])
   })
+
+  it('that has never worked is a problem if its errors are unexpected', () => {
+    expect(setUp(true).run(120, 60, 40)).toEqual([expect.stringMatching(/^warning/)])
+  })
+
+  it.for([
+    [49, /^notice/],
+    [50, /^warning/],
+  ] as const)('is known to work after 50 calls: %i', ([calls, level]) => {
+    const { run } = setUp()
+    run(5, calls, 0)
+    expect(run(60, 60, 40)).toEqual([expect.stringMatching(level)])
+  })
+
+  it('has not recovered after only a few successes', () => {
+    const { run } = setUp()
+    run(60, 60, 40)
+    expect([run(5, 9, 0).length, run(5, 10, 0).length]).toEqual([1, 0])
+  })
+
+  it('is not reported if a burst of errors settles below a quarter of its calls', () => {
+    const { run } = setUp()
+    run(5, 70, 30)
+    expect(run(120, 80, 20)).toEqual([])
+  })
+
+  it('is no longer reported once an alarm says that all its calls fail', () => {
+    const { conditions, run } = setUp()
+    run(60, 0, 100)
+    vi.spyOn(conditions, 'isReported').mockImplementation((kind) => kind === 'failing-method')
+    expect(run(5, 0, 100)).toEqual([])
+  })
 })
+
+it.for([
+  ['module', 'other', 'shop.pay()', true],
+  ['actor', TIMED_OUT_CALLS, 'shop.list()', true],
+  ['module', TIMED_OUT_CALLS, 'shop.pay()', false],
+  ['module', TIMED_OUT_PROVIDER, 'shop.pay()', false],
+  ['server', 'other', 'shop.pay()', false],
+] as const)(
+  'reports the timeouts of typed calls unless an alarm covers them: %s, %s, %s',
+  ([kind, alarm, about, is]) => {
+    const conditions = { list: () => [{ kind: alarm, about: [about] }], report: vi.fn(), clear() {} }
+    const rates = new ErrorRates(conditions as never, { countUnexpected: () => 0 }, 0)
+    for (const i of [1, 2]) {
+      const counts = { kind, module: 'shop', method: 'pay', ok: 60 * i, expected: 0, error: 0, timeout: 40 * i }
+      rates.check([], [counts as never], 5000 * i)
+    }
+    expect(conditions.report.mock.calls).toMatchObject(is ? [[{ kind: 'rising-timeouts' }]] : [])
+  },
+)

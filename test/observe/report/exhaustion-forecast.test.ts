@@ -30,3 +30,12 @@ it('a shortage keeps its start time until it ends', () => {
   })
   expect(starts).toEqual([0, 0, undefined, 3])
 })
+
+it('takes no rising peaks between garbage collections for growth', () => {
+  const forecast = new ExhaustionForecast()
+  for (let i = 0; i < 5; i++) {
+    forecast.add(i * 15_000, 700 + 50 * i, 1000, false)
+    forecast.add(i * 15_000 + 5000, 650, 1000, false)
+  }
+  expect(forecast.fullAt).toBeUndefined()
+})

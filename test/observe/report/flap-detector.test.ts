@@ -49,3 +49,38 @@ it('a graceful disconnect does not count the previous failure again', () => {
   detector.up('a', 1, 1000)
   expect(detector.current(1000)).toEqual([])
 })
+
+it('a disconnect counts once, however often it is announced', () => {
+  const detector = new FlapDetector()
+  for (const at of [0, 1000]) {
+    detector.up('n', at, at)
+    for (const delay of [1, 2]) detector.down('n', false, { program: 'app', startedAt: at + delay }, at + delay)
+  }
+  expect(detector.current(2000)).toEqual([])
+})
+
+it.for([
+  ['its name', undefined, 'n'],
+  ['only its application if it is auto-named', 'app', 'app'],
+] as const)('a node that keeps restarting is reported under %s', ([, program, subject]) => {
+  const detector = new FlapDetector()
+  detector.up('n', 0, 0)
+  for (const at of [1000, 2000, 3000]) {
+    detector.down('n', false, program && { program, startedAt: at - 1000 }, at)
+    detector.up('n', at, at)
+  }
+  expect(detector.current(3000)).toMatchObject([{ kind: 'restarts', subject, times: 3 }])
+})
+
+it('a series with long gaps lasts for more than ten minutes', () => {
+  expect(flapAt(0, 400_000, 800_000).current(1_599_999)).toHaveLength(1)
+})
+
+it('processes that crash together are not a crash loop', () => {
+  const detector = new FlapDetector()
+  for (const [i, node] of [...'abc'].entries()) {
+    detector.up(node, 1, 0)
+    detector.down(node, false, { program: 'app', startedAt: 0 }, 1000 + i)
+  }
+  expect(detector.current(2000)).toEqual([])
+})

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { BlockHistory, type Blocking } from '../../src/observe/report/block-meter.ts'
+import { BlockHistory, type Blocking } from '../../../src/observe/report/block-meter.ts'
 
 /** Plays blocks, given as `[start, duration]`, and returns the reading of each second that is not blocked. */
 function play(blocks: readonly (readonly [number, number])[], untilMs: number) {
