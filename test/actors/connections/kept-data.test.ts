@@ -114,3 +114,28 @@ describe('a failed turn', () => {
     expect(first.data).toBe('committed')
   })
 })
+
+it('a failed turn undoes an invalid change from between turns, which would otherwise fail every turn', () => {
+  const { first, kept } = room(1)
+  first.data = 'invalid'
+  kept.rollBack(new Set([first as unknown as HostedConnection]))
+  expect(first.data).toBe('stored')
+})
+
+it('keeps sampling a connection after its first comparison', () => {
+  const { change, first, kept } = room(1)
+  for (const data of ['first', 'second']) {
+    change(data)
+    kept.check(SAMPLED, new Set())
+    expect(first.snapshot).toBe(data)
+  }
+})
+
+it("does not store a hook's connection after it has been deleted", () => {
+  const { change, first, kept } = room(1)
+  kept.subject = first as unknown as HostedConnection
+  kept.delete(kept.subject)
+  change('late')
+  kept.check(UNSAMPLED, new Set())
+  expect(first.snapshot).toBe('stored')
+})

@@ -1,5 +1,6 @@
-import { expect, it } from 'vitest'
-import { Outlet } from '../../../src/actors/connections/outlet.ts'
+import { expect, it, vi } from 'vitest'
+import { Outlet, PendingFrames } from '../../../src/actors/connections/outlet.ts'
+import { STOPPED } from '../../../src/actors/protocol/connection-wire.ts'
 
 function setUp() {
   const state = { isConnected: true }
@@ -29,4 +30,37 @@ it('reveals a lost frame to the gateway with one empty frame', () => {
   for (const now of [0, 1000]) outlet.check(now)
   expect(sent.map(([, , , , previous, number]) => `${previous} ${number}`)).toEqual(['0 1', '2 3'])
   expect(outlet.isInDoubt).toBe(false)
+})
+
+it('is in doubt while its gateway is disconnected, even if no frame was lost', () => {
+  const { outlet, state } = setUp()
+  state.isConnected = false
+  outlet.check(0)
+  expect(outlet.isInDoubt).toBe(true)
+})
+
+it.for([
+  [true, true, true],
+  [true, false, false],
+  [false, true, false],
+] as const)('announces an idle stop only if no frame was lost: %s, %s', ([isIdle, isDelivered, expected]) => {
+  const { outlet, sent, state } = setUp()
+  state.isConnected = isDelivered
+  outlet.send([])
+  state.isConnected = true
+  outlet.stopped(isIdle)
+  expect(sent.at(-1)).toEqual([STOPPED, 'c', 'Room:1', 1, expected])
+})
+
+it('groups only consecutive outputs of the same message, and sends them after the commit', () => {
+  const outlet = { send: vi.fn() }
+  const frames = new PendingFrames()
+  for (const [socket, message] of [...'aaba'].entries()) frames.add(outlet as never, socket, message)
+  expect(outlet.send).not.toHaveBeenCalled()
+  frames.committed()
+  expect(outlet.send).toHaveBeenCalledExactlyOnceWith([
+    ['a', [0, 1]],
+    ['b', [2]],
+    ['a', [3]],
+  ])
 })

@@ -8,6 +8,7 @@ import {
   type CloseStatus,
   FRAME,
   MESSAGE_METHOD,
+  STOPPED,
   SYNC_METHOD,
 } from '../../../../src/actors/protocol/connection-wire.ts'
 import { type Deferred, deferred } from '../../../../src/base/wait.ts'
@@ -170,4 +171,102 @@ it('closes its sockets when it is closed, and any that connect later', () => {
   const early = connect()
   gateway.close()
   expect([early.status, connect().status]).toEqual([CLOSE.leaving, CLOSE.leaving])
+})
+
+it('syncs only the channels of the given host, and forgets a host when its own instance stops', async () => {
+  const { answer, connect, frame, gateway, inFlight } = manualGateway()
+  connect()
+  connect(0, 'Room:other')
+  frame(2, 0, 1)
+  await answer()
+  gateway.sync('b')
+  expect(inFlight.map(({ args }) => args[0])).toEqual(['1'])
+  await answer()
+
+  gateway.receive('c', [STOPPED, '1', ADDRESS, 1, true])
+  expect([[...gateway.hosts], inFlight]).toEqual([['b'], []])
+  gateway.receive('b', [STOPPED, '1', ADDRESS, 2, false])
+  expect([gateway.hosts.size, inFlight.length]).toEqual([0, 1])
+})
+
+it('starts no actor with a sync after it is closed', () => {
+  const { connect, gateway, methods } = manualGateway()
+  connect()
+  gateway.close()
+  gateway.sync()
+  expect(methods()).not.toContain(SYNC_METHOD)
+})
+
+it('reports no close to an actor that was deleted, because that would start it again', async () => {
+  const { answer, connect, gateway, inFlight } = manualGateway()
+  const socket = connect()
+  await answer()
+  gateway.receive('b', [FRAME, '1', ADDRESS, 1, 0, 1, [[null, [1]]]])
+  expect([socket.status, inFlight, gateway.isEmpty]).toEqual([CLOSE.deleted, [], true])
+})
+
+it('closes a socket that the actor does not know, unless its connect is still in flight', async () => {
+  const { answer, connect, gateway, inFlight } = manualGateway()
+  const established = connect()
+  await answer()
+  const joining = connect()
+  gateway.sync()
+  inFlight.pop()?.resolve([1, [1, 2]])
+  await setImmediate()
+  expect([established.status, joining.status]).toEqual([CLOSE.forgotten, undefined])
+})
+
+it('closes the sockets of a channel whose sync has failed', async () => {
+  const { answer, connect, gateway } = manualGateway()
+  const socket = connect()
+  await answer()
+  gateway.sync()
+  await answer(new Error('timeout'))
+  expect(socket.status).toEqual(CLOSE.failed)
+})
+
+it('syncs with each new instance after a close has failed, because it may have inherited the connection', async () => {
+  const { answer, connect, frame, methods } = manualGateway()
+  const [socket] = [connect(), connect()]
+  frame(1, 0, 1)
+  await answer()
+  socket.abort(CLOSE.lost)
+  await answer(new Error('timeout'))
+  await answer()
+  frame(1, 1, 2)
+  expect(methods()).toEqual([])
+  frame(2, 0, 1)
+  expect(methods()).toEqual([SYNC_METHOD])
+})
+
+it('takes a frame of a new instance that has a predecessor as a gap, even if the numbers match', () => {
+  const { connect, frame, methods } = manualGateway()
+  connect()
+  frame(1, 0, 1)
+  frame(2, 1, 2)
+  expect(methods()).toContain(SYNC_METHOD)
+})
+
+it('closes a socket whose message the actor answers with "unknown"', async () => {
+  const { answer, connect, inFlight } = manualGateway()
+  const socket = connect(1)
+  await answer(undefined, 1)
+  inFlight.shift()?.resolve(false)
+  await setImmediate()
+  expect(socket.status).toEqual(CLOSE.forgotten)
+})
+
+it('reports the close of a socket that the actor has closed', async () => {
+  const { answer, connect, gateway, methods } = manualGateway()
+  connect()
+  await answer()
+  gateway.receive('b', [FRAME, '1', ADDRESS, 1, 0, 1, [[[4000, 'bye'], [1]]]])
+  expect(methods()).toEqual([CLOSE_METHOD])
+})
+
+it('keeps no channel after the sync that answers a frame for an unknown one', async () => {
+  const { answer, frame, gateway } = manualGateway()
+  frame(1, 0, 1)
+  await answer()
+  expect(gateway.isEmpty).toBe(true)
 })
