@@ -12,7 +12,12 @@ interface State {
 function actorState(stored?: Partial<State>, migrate?: (state: State) => unknown) {
   const problems = { failed: vi.fn(), warnOnce: vi.fn() }
   const host = { environment: { limits: { actorStateBytes: 200 } }, problems } as unknown as ReportingHost
-  const type = { name: 'Room', Class: class {}, migrate } as unknown as HostedClass
+  const type = {
+    name: 'Room',
+    Class: class {},
+    migrate,
+    takeSample: (now: number) => now > 0,
+  } as unknown as HostedClass
   const actor: { state: State } = { state: { text: '', items: [] } }
   const owner = { address: 'Room:a', id: 'a', type, stop: () => {} }
   const state = new ActorState(host, owner, actor as unknown as HostedActor, stored && snapshotState(stored))
@@ -74,4 +79,41 @@ describe('a rollback', () => {
     actor.state.items.push('kept')
     expect([endTurn(), actor.state.items]).toEqual([true, ['kept']])
   })
+})
+
+it('rejects a migration that returns a promise', () => {
+  expect(() => actorState({ text: 'stored' }, async (state) => state)).toThrow(/migrate\.Room/)
+})
+
+it('looks for a change outside a turn only in sampled checks, and in the last one', () => {
+  const { actor, problems, state } = actorState()
+  expect(state.checkBetweenTurns(1, false)).toBe(true)
+  actor.state.text = 'changed'
+  expect([state.checkBetweenTurns(0, false), problems.warnOnce.mock.calls]).toEqual([false, []])
+  expect([state.checkBetweenTurns(1, false), state.checkBetweenTurns(0, true)]).toEqual([true, true])
+  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(['outside', 'outside'])
+})
+
+it.for([
+  ['is reported between turns', false, true],
+  ['is harmless in a turn that fails', true, false],
+] as const)('a write to an object that a rollback has replaced %s', ([, fails, isReported]) => {
+  const { actor, problems, state } = actorState()
+  const { items } = actor.state
+  items.push('rolled back')
+  state.rollBack()
+  items.push('lost')
+  if (fails) state.rollBack()
+  state.checkBetweenTurns(0, false)
+  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(isReported ? ['replaced'] : [])
+})
+
+it('warns of an object that is in the state twice, but only after a sampled turn', () => {
+  const { actor, endTurn, problems, state } = actorState()
+  const shared = { count: 1 }
+  Object.assign(actor.state, { a: shared, b: shared })
+  endTurn()
+  expect(problems.warnOnce).not.toHaveBeenCalled()
+  state.encode('send', true)
+  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(['shared'])
 })

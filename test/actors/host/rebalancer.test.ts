@@ -1,14 +1,19 @@
 import { expect, it, vi } from 'vitest'
-import { Rebalancer } from '../../../src/actors/host/rebalancer.ts'
+import {
+  ageGroup,
+  hostsStartedAfter,
+  Rebalancer,
+  type RebalancerEnvironment,
+} from '../../../src/actors/host/rebalancer.ts'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 /** A host with one actor that belongs on a newer host. */
-function setUp() {
+function setUp(overrides: Partial<RebalancerEnvironment> = {}) {
   const clock = new FakeClock()
   const [release, restart, warn] = [vi.fn(async () => true), vi.fn(async () => {}), vi.fn()]
   const hosts = { hosts: () => ['new'], newerHosts: () => new Set(['new']), actors: () => ['Cart:1'] }
-  const rebalancer = new Rebalancer({ ...hosts, clock, logger: { warn } as never, release, restart })
+  const rebalancer = new Rebalancer({ ...hosts, ...overrides, clock, logger: { warn } as never, release, restart })
   rebalancer.hostsChanged()
 
   async function countMoves(passes: number): Promise<number> {
@@ -47,4 +52,26 @@ it('moves nothing until the hosts have been stable for 15 seconds, or after it h
   rebalancer.close()
   rebalancer.hostsChanged()
   expect([release.mock.calls, clock.pending]).toEqual([[], 0])
+})
+
+it('moves no actor to an older host, and then stops looking', async () => {
+  const { clock, countMoves } = setUp({ hosts: () => ['old'] })
+  expect([await countMoves(1), clock.pending]).toEqual([0, 0])
+})
+
+it('spreads a pass over 100 steps, and abandons it when the hosts change', () => {
+  const { clock, rebalancer, release } = setUp({ actors: () => Array.from({ length: 200 }, (_, i) => `Cart:${i}`) })
+  clock.advance(15_400)
+  expect(release).toHaveBeenCalledTimes(6)
+  rebalancer.hostsChanged()
+  clock.advance(14_999)
+  expect(release).toHaveBeenCalledTimes(6)
+  rebalancer.close()
+  expect(clock.pending).toBe(0)
+})
+
+it('counts only a host that started later as newer', () => {
+  const groups = [ageGroup(1), ageGroup(2), ageGroup(3), 'Cart']
+  const scope = { groups: () => groups, members: (group: never) => [{ node: `host${groups.indexOf(group) + 1}` }] }
+  expect([...hostsStartedAfter(scope as never, 2)]).toEqual(['host3'])
 })

@@ -60,3 +60,53 @@ it('the delay after a crash doubles from 30 seconds to 15 minutes, plus up to ha
     expect(ratio).toBeLessThan(1.5)
   }
 })
+
+it.for([
+  ['has only dropped the actor', { abandonedBy: 'own' }, false],
+  ['was on the other side of a merge', { wasMerged: true }, false],
+  ['has taken a new lock', {}, true],
+] as const)('blames no task for a previous host that %s', ([, overrides, survived]) => {
+  const environment = { lockEndedAt: () => 0, wallClock: () => 0, hasSurvived: () => survived }
+  const claim = { abandonedBy: 'lost', owner: 'own', wasMerged: false, ...overrides }
+  const guard = new CrashGuard(environment as never, 2, claim, { f: 2 } as never)
+  expect(guard.judge({ ...afterCrash().task, mark: { startedBy: 1, crashes: 0 } })).toBe('interrupted')
+})
+
+it('suspects no task that this instance has scheduled, and blames none that it has marked', () => {
+  const { guard, task } = afterCrash()
+  expect([guard.judge({ ...task, fence: 2 }), guard.judge(guard.mark(task))]).toEqual(['run', 'mark'])
+})
+
+it('blames a finished run only if its mark was still lingering when the host was lost', () => {
+  const { guard, task } = afterCrash()
+  const judge = (until: number) => guard.judge({ ...task, dueAt: 60_000, mark: { startedBy: 1, crashes: 0, until } })
+  expect([0, 1].map(judge)).toEqual(['run', 'crashed'])
+})
+
+it('a replacement waits out the backoff of a crashed task, unless that task was canceled', () => {
+  const { guard, state, task } = afterCrash()
+  const replacement = { ...task, fence: 2 }
+  guard.remember({ ...task, dueAt: 60_000, mark: { startedBy: 0, crashes: 1 } })
+  const judgeAt = (now: number) => {
+    state.now = now
+    return guard.judge(guard.withHistory(replacement))
+  }
+  expect([59_999, 60_000].map(judgeAt)).toEqual(['postponed', 'mark'])
+  state.isOnlyCopy = true
+  expect([71_999, 72_000].map(judgeAt)).toEqual(['wait', 'mark'])
+  guard.forget(task.id)
+  expect(judgeAt(0)).toBe('run')
+})
+
+it.for([
+  ['a suspect', {}, 0, true],
+  ['a task that is due long after the loss', { dueAt: 30_000 }, 0, false],
+  ['a task that is found long after the loss', {}, 30_000, false],
+  ['a task that this instance has scheduled', { fence: 2 }, 0, false],
+  ['a task that this instance has started', { mark: { startedBy: 2, crashes: 1 } }, 0, false],
+] as const)('remembers only suspects: %s', ([, overrides, now, isRemembered]) => {
+  const { guard, state, task } = afterCrash()
+  state.now = now
+  guard.remember({ ...task, ...overrides })
+  expect(guard.withHistory(task) !== task).toBe(isRemembered)
+})

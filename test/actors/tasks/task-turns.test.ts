@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
-import type { TaskTurn, Turn } from '../../../src/actors/runtime/turn.ts'
-import { TaskTurns, type TurnQueue } from '../../../src/actors/tasks/task-turns.ts'
+import { EXCLUSIVE, LocalTurn, type TaskTurn, type Turn } from '../../../src/actors/runtime/turn.ts'
+import { type TaskStep, TaskTurns, type TurnQueue } from '../../../src/actors/tasks/task-turns.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 it.for([
@@ -35,4 +35,97 @@ it.for([
 
   clock.advance(100)
   expect(runNext).toHaveBeenCalledTimes(promotions)
+})
+
+/** An actor whose mailbox the test works through. */
+function manualActor(...waiting: Turn[]) {
+  const clock = new FakeClock()
+  const queue = {
+    address: 'A:a',
+    isRunning: true,
+    running: undefined as Turn | undefined,
+    mailbox: waiting,
+    enqueue: (turn: Turn): number => queue.mailbox.push(turn),
+    runNext: (turns: readonly Turn[]): number => queue.mailbox.unshift(...turns),
+    removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[] {
+      const removed = queue.mailbox.filter(isRemoved)
+      queue.mailbox = queue.mailbox.filter((turn) => !removed.includes(turn))
+      return removed
+    },
+  }
+  /** Runs the tasks that lead the mailbox, and returns their number. */
+  function runTasks(): number {
+    let count = 0
+    for (; queue.mailbox[0]?.name === 'task'; count++) {
+      const turn = queue.mailbox.shift() as TaskTurn
+      turn.work()
+      for (const effect of turn.effects ?? []) effect.ended?.()
+    }
+    return count
+  }
+  const steps = (count: number): TaskStep[] =>
+    Array.from({ length: count }, () => ({ label: 'task', isSkipped: () => false, run: () => clock.advance(5) }))
+  const names = () => queue.mailbox.map(({ name }) => name)
+  return { clock, names, queue, runTasks, steps, turns: new TaskTurns(queue, clock) }
+}
+
+const CALL = { name: 'call' } as Turn
+const localTurn = (name: string) => new LocalTurn(name, 'A:a', () => {})
+
+it.for([
+  ['250 ms', [], 50],
+  ['25 ms while a call waits', [CALL], 5],
+] as const)('a series ends after %s', async ([, waiting, count]) => {
+  const { runTasks, steps, turns } = manualActor(...waiting)
+  const series = turns.runSeries(steps(100))
+  expect(runTasks()).toBe(count)
+  await series
+})
+
+it('a series leaves out skipped tasks, and ends when the actor stops', async () => {
+  const { queue, runTasks, steps, turns } = manualActor()
+  const skipped = { label: 'task', isSkipped: () => true, run() {} }
+  const stop = { label: 'task', isSkipped: () => false, run: () => (queue.isRunning = false) }
+  await turns.runSeries([skipped])
+  const series = turns.runSeries([...steps(1), skipped, stop, ...steps(1)])
+  expect(runTasks()).toBe(2)
+  await series
+})
+
+it.for([
+  [['onReattach'], ['onReattach', 'task']],
+  [
+    ['onReattach', 'call'],
+    ['onReattach', 'task', 'call'],
+  ],
+  [
+    ['onReattach', EXCLUSIVE],
+    ['onReattach', 'task', EXCLUSIVE],
+  ],
+] as const)('a task passes calls and exclusive functions, but not the hooks before them: %j', ([waiting, order]) => {
+  const { names, steps, turns } = manualActor(...waiting.map((name) => (name === 'call' ? CALL : localTurn(name))))
+  void turns.runSeries(steps(1))
+  expect(names()).toEqual(order)
+})
+
+it.for(['runs', 'is refused', 'is promoted'])('a yielding task leaves no timer or copy when it %s', async (outcome) => {
+  const { clock, names, queue, runTasks, steps, turns } = manualActor(CALL)
+  void turns.runSeries(steps(1))
+  runTasks()
+  const series = turns.runSeries([{ label: 'task', isSkipped: () => false, run() {} }])
+  expect(names()).toEqual(['call', 'task'])
+
+  if (outcome === 'is promoted') clock.advance(5)
+  else if (outcome === 'runs') queue.mailbox.reverse()
+  else (queue.mailbox.pop() as TaskTurn).refuse()
+  runTasks()
+  await series
+  expect([names(), clock.pending]).toEqual([['call'], 0])
+})
+
+it.for(['running', 'queued', 'absent'])('waits only for an exclusive function: %s', (where) => {
+  const { names, queue, turns } = manualActor(where === 'queued' ? localTurn(EXCLUSIVE) : CALL)
+  if (where === 'running') queue.running = localTurn(EXCLUSIVE)
+  const waits = where !== 'absent'
+  expect([turns.afterExclusiveTurns() !== undefined, names().includes('(tasks)')]).toEqual([waits, waits])
 })
