@@ -17,7 +17,7 @@ function setUp() {
     monitor.check()
     return [...reported].join()
   }
-  return { check, monitor, reported, workers, world }
+  return { check, host, monitor, reported, workers, world }
 }
 
 it('reports one reason for waiting jobs at a time, and withdraws it when the server closes', () => {
@@ -82,4 +82,15 @@ it("keeps its successor's job counts when it closes late", () => {
   expect(queueCounters.has(host.store)).toBe(true)
   second?.close()
   expect(queueCounters.has(host.store)).toBe(false)
+})
+
+it('blames paused workers only if all are paused, and withdraws the reports of a deleted queue', () => {
+  const { check, host, workers, world } = setUp()
+  world.add()
+  host.countPausedWorkers = () => 1
+  const kinds = ['a@host', 'b@host'].map((node) => workers.push(node) && check())
+  expect(kinds).toEqual(['queue-with-paused-workers', 'queue-with-idle-workers'])
+  world.do('pause', true)
+  world.do('obliterate', { count: 10, force: false })
+  expect(check()).toBe('')
 })

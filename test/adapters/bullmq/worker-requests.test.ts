@@ -29,3 +29,17 @@ it('a closing worker gives up after 15 seconds without a reply, until the next r
   requests.close()
   expect(clock.pending).toBe(0)
 })
+
+it.each(['request', 'limit'])(
+  'a closing worker waits from its first request or its limit, if the %s is later',
+  async (later) => {
+    const [clock, requests] = [new FakeClock(), new WorkerRequests()]
+    const limit = () => requests.limit(clock, () => new Error('silent'))
+    if (later === 'request') limit()
+    const unanswered = requests.track(new Promise(() => {}))
+    if (later === 'limit') limit()
+    expect(clock.pending).toBe(1)
+    clock.advance(15_000)
+    await expect(unanswered).rejects.toThrow('silent')
+  },
+)

@@ -183,7 +183,8 @@ describe('suspended sessions', () => {
     }
     update('x', 1, 'a')
     update('x', 3, 'bc')
-    update('x', 4, 'd', 'b')
+    update('x', 4, 'd')
+    update('x', 5, '', 'b')
     update('y', 1, 'e')
     await backups.lost('x')
     expect([custody.pids, backups.ownerOf('e')]).toEqual([['c', 'd'], 'y'])

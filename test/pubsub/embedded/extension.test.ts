@@ -20,9 +20,10 @@ function fakeHost() {
   const scope = Object.assign(new EventEmitter(), methods)
   const call = vi.fn(async (_to: Pid, _request: Term): Promise<Term> => reply(false))
   const end = vi.fn()
-  const serviceHost = { clock, serve: () => ({ end }) }
+  const process = { end, callHandler: (_request: Term): Term => undefined }
+  const serviceHost = { clock, serve: () => process }
   const host = { name: 'self', call, serviceHost, pg: () => scope, whereis: (): Pid | undefined => undefined }
-  return { call, clock, end, host, scope }
+  return { call, clock, end, host, process, scope }
 }
 
 function setUp() {
@@ -67,9 +68,18 @@ describe('retained values', () => {
     expect(call).toHaveBeenCalledTimes(count)
   })
 
+  it('are sent to a node only if they are newer than its own', () => {
+    const { process, retained } = setUp()
+    for (const topic of ['same', 'newer', 'missing']) retained.put(topic, { time: 2, node: 'b' }, 0)
+    const digest = [tuple('same', 2, 'b'), tuple('newer', 1, 'b'), null]
+    const [more, values] = process.callHandler(tuple(atom('retained'), digest)) as [boolean, Term[][]]
+    expect([more, values.map(([topic]) => topic)]).toEqual([false, ['newer', 'missing']])
+  })
+
   it('from the future are requested again as soon as the clock allows one, but only for missing topics', async () => {
     const { call, clock, extension, join, logger, retained } = setUp()
     retained.put('known', { time: 1, node: 'b' }, 0)
+    extension.checkStamp({ node: 'b', time: 3 * DAY_MS })
     call.mockResolvedValueOnce(tuple(false, [tuple('future', 0, tuple(DAY_MS + 10_000, 'b'))]))
     join('b')
     await setImmediate()
