@@ -23,9 +23,9 @@ it('keeps excluding a peer with another engine, whatever else the peer sends', a
 /** A guard on a server with the id 1, whose peer `b` has announced the same id, and is not among the store's nodes. */
 function guardWithPeer() {
   const [clock, serve, followCluster] = [new FakeClock(), vi.fn(), vi.fn()]
-  const [end, unfollow, error, sendToName] = [vi.fn(), vi.fn(), vi.fn(), vi.fn()]
+  const [end, monitor, unfollow, error, sendToName] = [vi.fn(), vi.fn(), vi.fn(), vi.fn(), vi.fn()]
   const serviceHost = {
-    serve: serve.mockReturnValue({ monitor() {}, end }),
+    serve: serve.mockReturnValue({ monitor, end }),
     followCluster: followCluster.mockReturnValue(unfollow),
     clusters: { shares: (node: string) => node === 'b' },
     groups: { setStoreId() {} },
@@ -48,7 +48,7 @@ function guardWithPeer() {
     })
   const leave = () => followCluster.mock.lastCall?.[0].left({ name: 'b' })
   announce()
-  return { announce, check, clock, end, engine, error, guard, leave, receive, sendToName, status, unfollow }
+  return { announce, check, clock, end, engine, error, guard, leave, monitor, receive, sendToName, status, unfollow }
 }
 
 it('reports a copy of the server after three checks at which the peer has said that it lacks this node', () => {
@@ -91,4 +91,20 @@ it('releases its timer, its subscription and its name when it closes', () => {
   const { clock, end, guard, unfollow } = guardWithPeer()
   guard.close()
   expect([clock.pending, unfollow.mock.calls.length, end.mock.calls.length]).toEqual([0, 1, 1])
+})
+
+it('monitors and greets a new peer, and tells it that it is missing only while it is', () => {
+  const { check, monitor, sendToName, status } = guardWithPeer()
+  check(false)
+  status.nodes = ['b']
+  check(false)
+  expect(sendToName.mock.calls.map(([, , message]) => unpackIdentity(message[2])?.lacksReceiver)).toEqual([false, true])
+  expect(monitor.mock.calls).toEqual([[{ name: 'shop.mesh', node: 'b' }]])
+})
+
+it('logs a mismatch as soon as it is announced, and ignores a malformed announcement', () => {
+  const { announce, error, guard } = guardWithPeer()
+  announce({ engine: 'nats' })
+  announce({ engine: 1 })
+  expect([error.mock.calls.length, guard.excluded.length]).toEqual([1, 1])
 })

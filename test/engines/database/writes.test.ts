@@ -4,6 +4,8 @@ import { LEASE_PREFIX, Op, type WriteStep } from '../../../src/engines/database/
 import { toVersion } from '../../../src/engines/database/encoding.ts'
 import { Writes } from '../../../src/engines/database/writes.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
+import { ROLE_PREFIX } from '../../../src/store/engine/role-rules.ts'
+import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
@@ -37,12 +39,15 @@ async function setUp({ results = [] as string[], isActorStore = false, keep = 'a
     commits.push(steps.map(({ op, key }) => [op, key]))
     return steps.map((_, i) => (i === 0 ? '9' : (results[i - 1] ?? '')))
   }
+  const server = { run }
   return {
+    host: host!,
+    server,
     clock,
     commits,
     feed,
     session,
-    writes: new Writes(session as never, { run } as never, feed as never, reads as never),
+    writes: new Writes(session as never, server as never, feed as never, reads as never),
   }
 }
 
@@ -158,4 +163,32 @@ it.for([
 ] as const)('an increment reads its counter from the results %j', async ([results, options, counter]) => {
   const { writes } = await setUp({ results: [...results] })
   expect(await writes.incrementWithExpiry('a', 1, options)).toEqual(counter)
+})
+
+describe('the report of failing writes', () => {
+  const put = { kind: 'put', key: 'a', value: 1 } as const
+  const storingNothing = [
+    { kind: 'delete', key: 'a' },
+    { ...put, ephemeral: true },
+    { ...put, key: `${ROLE_PREFIX}a` },
+  ] as const
+
+  it('counts only the writes that store data, and ends only when one of them does', async () => {
+    const results: string[] = []
+    const { host, server, writes } = await setUp({ results })
+    const [failed, cleared] = [vi.spyOn(host.conditions, 'reportFailure'), vi.spyOn(host.conditions, 'clear')]
+    const endings = () => cleared.mock.calls.filter(([kind]) => kind === 'failing-writes').length
+    for (const write of [...storingNothing, put]) {
+      vi.spyOn(server, 'run').mockRejectedValueOnce(new StoreError('ERR_STORE_REFUSED', 'full'))
+      await writes.submit([write], {}).catch(() => {})
+      expect(failed).toHaveBeenCalledTimes(write === put ? 1 : 0)
+    }
+
+    for (const write of storingNothing) await writes.submit([write], {})
+    results.push('7')
+    await writes.submit([{ ...put, expected: 'absent' }], {}).catch(() => {})
+    expect(endings()).toBe(0)
+    results.pop()
+    expect([(await writes.submit([{ ...put, expected: 'absent' }], {})).changed, endings()]).toEqual([[true], 1])
+  })
 })

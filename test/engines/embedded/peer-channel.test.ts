@@ -3,6 +3,7 @@ import { TsunagiError } from '../../../src/base/errors.ts'
 import { PeerChannel } from '../../../src/engines/embedded/peer-channel.ts'
 import type { ReplicaMessage } from '../../../src/engines/embedded/replication/log/messages.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'
+import { ANNOUNCEMENT, packIdentity, STORE_TAG } from '../../../src/store/engine/engine-identity.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 const MESSAGE: ReplicaMessage = { kind: 'read-index', id: 7 }
@@ -14,7 +15,7 @@ function setUp() {
   const events: string[] = []
   const record = (event: string) => () => void events.push(event)
   const state = { isMember: true, shares: true, wasPaused: false }
-  const [sendToName, warn] = [vi.fn(), vi.fn()]
+  const [reportSeparateStore, sendToName, warn] = [vi.fn(), vi.fn(), vi.fn()]
   const serve = vi.fn().mockReturnValue({ end: record('ended') })
   const followCluster = vi.fn().mockReturnValue(record('unsubscribed'))
   const serviceHost = {
@@ -25,11 +26,19 @@ function setUp() {
     linkTo: () => ({ send: { sendToName }, featureValue: () => undefined }),
     clusters: {
       isMember: () => state.isMember,
+      isApartByDefault: () => !state.shares,
+      reportSeparateStore,
       shares: () => state.shares,
       changed: { add: () => record('unsubscribed') },
     },
   }
-  const context = { clock, host: { serviceHost }, logger: { warn }, name: 'shop', options: { heartbeat: 1000 } }
+  const context = {
+    clock,
+    host: { serviceHost },
+    logger: { warn, error: warn },
+    name: 'shop',
+    options: { heartbeat: 1000 },
+  }
   const peers = new Map([['b', { client: 'b#1' }]])
   const replica = { peers, options: {}, peerUp: record('up'), peerDown: record('down') }
   const channel = new PeerChannel(context as never, replica as never, {
@@ -41,7 +50,7 @@ function setUp() {
   channel.join()
   const receive = (message: unknown) => serve.mock.lastCall?.[2](message, B)
   const leave = () => followCluster.mock.lastCall?.[0].left(B)
-  return { channel, clock, events, leave, peers, receive, sendToName, state, warn }
+  return { channel, clock, events, leave, peers, receive, reportSeparateStore, sendToName, state, warn }
 }
 
 it.each([true, false])('a peer that has missed a message is down for a heartbeat (still connected: %s)', (isMember) => {
@@ -63,7 +72,7 @@ it('messages are exchanged only within the cluster, and unknown kinds are ignore
   channel.send('b', MESSAGE)
   for (const kind of ['full', 'quota'] as const) channel.sendNotice('b', kind, new Uint8Array())
   const messages = sendToName.mock.calls.map(([, , message]) => message)
-  messages.push(tuple(atom('tsunagi_store'), 2, new Uint8Array()))
+  messages.push(tuple(STORE_TAG, 2, new Uint8Array()))
 
   for (const isMember of [true, false]) {
     state.isMember = isMember
@@ -78,7 +87,7 @@ it('messages are exchanged only within the cluster, and unknown kinds are ignore
 it('a peer that sends invalid messages is excluded, with one warning per connection', () => {
   const { channel, events, leave, receive, warn } = setUp()
   for (let connection = 1; connection <= 2; connection++) {
-    for (let i = 0; i < 2; i++) receive(tuple(atom('tsunagi_store'), 1, Buffer.from([255])))
+    for (let i = 0; i < 2; i++) receive(tuple(STORE_TAG, 1, Buffer.from([255])))
     expect([channel.excluded.has('b'), warn.mock.calls.length]).toEqual([true, connection])
     leave()
     expect([channel.excluded.size, events.splice(0)]).toEqual([0, ['down', 'down', 'down']])
@@ -98,4 +107,20 @@ it('a closed channel has ended its subscriptions and its process', () => {
   const { channel, events } = setUp()
   channel.close()
   expect(events).toEqual(['unsubscribed', 'unsubscribed', 'unsubscribed', 'ended'])
+})
+
+it('a peer that announces another engine is excluded, and other messages do not readmit it', () => {
+  const { channel, receive, sendToName } = setUp()
+  receive(tuple(STORE_TAG, ANNOUNCEMENT, packIdentity({ engine: 'redis' })))
+  channel.send('b', MESSAGE)
+  receive(sendToName.mock.lastCall?.[2])
+  expect(channel.excluded.get('b')).toContain('redis')
+})
+
+it('a store of the same name in another cluster is reported, and is answered only if it asks', () => {
+  const { receive, reportSeparateStore, sendToName, state } = setUp()
+  state.shares = false
+  for (const wantsReply of [true, false]) receive(tuple(STORE_TAG, atom('apart'), wantsReply))
+  expect(reportSeparateStore).toHaveBeenCalledWith('b', 'shop')
+  expect(sendToName.mock.calls.map(([, , message]) => message[2])).toEqual([false])
 })

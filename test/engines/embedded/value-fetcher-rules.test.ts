@@ -66,3 +66,28 @@ it('a node sends a value only if it has that version, to a peer whose connection
   ask()
   expect(send.mock.calls.map(([, { bytes }]) => bytes)).toEqual([undefined, undefined, BYTES, undefined])
 })
+
+it('an answer serves its callers at once, unless it has no value, and closing fails the others', async () => {
+  const { entry, fetch, fetcher } = setUp()
+  entry.restore.mockImplementation(() => Object.assign(entry, { missingBytes: undefined }))
+  void fetch()
+  for (const bytes of [undefined, BYTES]) {
+    fetcher.tick(0)
+    fetcher.answerReceived('a', { kind: 'value-answer', key: 'key', version: VERSION, bytes })
+    expect(fetcher.isIdle).toBe(bytes !== undefined)
+  }
+
+  entry.missingBytes = 1
+  const fetched = fetch()
+  fetcher.close(Object.assign(new Error('closed'), { code: 'ERR_CLOSED' }))
+  expect([fetcher.isIdle, await fetched]).toEqual([true, 'ERR_CLOSED'])
+})
+
+it('a value that nobody waits for any longer is not requested again', async () => {
+  const { fetch, fetcher, replica, send } = setUp()
+  const fetched = fetch()
+  fetcher.tick(100)
+  replica.leader = 'b'
+  fetcher.tick(101)
+  expect([await fetched, send.mock.calls.length]).toEqual(['ERR_TIMEOUT', 1])
+})

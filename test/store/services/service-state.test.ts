@@ -57,3 +57,9 @@ it("a key's length is counted in bytes, together with the service's prefix", () 
   expect(state.set(longest, 1).get(longest)).toBe(1)
   expect(() => state.set(`${longest}x`, 1)).toThrow('a key of at most')
 })
+
+it('a string is stored as it is, and a TTL is rejected', () => {
+  const { state } = stateOver()
+  expect(state.set('a', 'text').get('a')).toBe('text')
+  expect(() => Reflect.apply(state.set, state, ['a', 1, { ttl: 10 }])).toThrow('cannot expire')
+})

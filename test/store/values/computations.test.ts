@@ -142,3 +142,38 @@ it('a value that took longer than its lease is not computed again', async () => 
   await grant({ complete: () => Promise.reject(new StoreError('ERR_COMPUTE_TIMEOUT', 'lease lost')) })
   expect([requests.length, await Promise.race([result, setImmediate('waiting')])]).toEqual([1, 'lease lost'])
 })
+
+it.each([true, false])(
+  'a caller that joins after a deletion does not get the old error (deleted: %s)',
+  async (isDeleted) => {
+    const { core, get, grant } = setUp()
+    const computed = deferred<string>()
+    const first = get(() => computed.promise)
+    await grant({ isInvalidated: async () => isDeleted })
+    const second = get(() => 'computed')
+    computed.reject(new Error('failed'))
+    await setImmediate()
+    await grant()
+    expect([await first, await second, core.counts.failed]).toEqual(['failed', isDeleted ? 'computed' : 'failed', 1])
+  },
+)
+
+it('a caller that has to join a second computation keeps its deadline', async () => {
+  const { clock, get, requests } = setUp()
+  const first = get(never)
+  const second = get(never, { timeout: 100 })
+  clock.advance(60)
+  requests[0]?.resolve({ kind: 'entry', entry: entry('deleted since', 3) })
+  await setImmediate()
+  clock.advance(39)
+  expect([await first, requests.length, clock.pending]).toEqual(['deleted since', 2, 1])
+  clock.advance(1)
+  expect([clock.pending, await second]).toEqual([0, expect.stringContaining('was not computed')])
+})
+
+it('a lease that was lost before it arrived ends the computation, and is not marked as failed', async () => {
+  const { get, grant } = setUp()
+  const result = get(never)
+  const lease = await grant({ signal: AbortSignal.abort(new Error('lease lost')) })
+  expect([await Promise.race([result, setImmediate('waiting')]), lease.fail.mock.calls]).toEqual(['lease lost', []])
+})

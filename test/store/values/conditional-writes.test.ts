@@ -5,6 +5,7 @@ import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import {
   awaitConflictingWrite,
+  catchUpOnKey,
   rejectExpiredVersion,
   submitKeepingExpiry,
 } from '../../../src/store/values/conditional-writes.ts'
@@ -99,4 +100,34 @@ it('an expired entry rejects only a write that expects its own version', () => {
   const { core } = setUp({ version: version(1), isExpired: true })
   expect(() => rejectExpiredVersion(core as never, { ...PUT, expected: version(2) })).not.toThrow()
   expect(() => rejectExpiredVersion(core as never, { ...PUT, expected: version(1) })).toThrow('has expired')
+})
+
+it('only a conflict is retried, and a write without `keep` stays unconditional', async () => {
+  const { sent, submit, write } = setUp({ version: version(1) })
+  const plain: Put = { kind: 'put', key: 'b', value: 1 }
+  submit.mockRejectedValueOnce(new StoreError('ERR_NO_QUORUM', 'no quorum'))
+  await expect(write(plain, PUT)).rejects.toThrow('no quorum')
+  expect(sent()[0][0]).toEqual(plain)
+})
+
+it('a node without a local copy takes the version from the server, and retries without waiting', async () => {
+  const { core, sent, submit, write } = setUp()
+  const get = vi
+    .fn()
+    .mockResolvedValueOnce({ version: version(1) })
+    .mockResolvedValue({ version: version(2) })
+  for (const owner of [core, core.engine]) Object.assign(owner, { remote: { get } })
+  submit.mockRejectedValueOnce(conflict(2))
+  await write(PUT)
+  expect(sent()).toMatchObject([[{ expected: version(1) }], [{ expected: version(2) }]])
+})
+
+it.each([
+  [1, 'ended'],
+  [2, 'waiting'],
+])('catching up on a key waits only if the engine has a newer version than 1: %i', async (sequence, expected) => {
+  const { core, submit } = setUp({ version: version(1) })
+  submit.mockRejectedValueOnce(conflict(sequence))
+  const caughtUp = catchUpOnKey({ ...core, features: { has: {} } } as never, 'a', 1000).then(() => 'ended')
+  expect(await Promise.race([caughtUp, setImmediate('waiting')])).toBe(expected)
 })

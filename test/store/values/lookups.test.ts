@@ -1,3 +1,4 @@
+import assert from 'node:assert/strict'
 import { expect, it, vi } from 'vitest'
 import { Lookups } from '../../../src/store/values/lookups.ts'
 
@@ -59,4 +60,18 @@ it('a value that this node has dropped is fetched, even if another node has just
   const { computations, get } = setUp()
   computations.value.mockResolvedValue({ missingBytes: 9 })
   expect(await get(compute)).toBe('fetched')
+})
+
+it('a miss fails on a closed store, and looks again once an opening store is open', async () => {
+  const closed = setUp()
+  Object.defineProperty(closed.core, 'table', { get: () => assert.fail('closed') })
+  await expect(closed.get()).rejects.toThrow('closed')
+
+  const { core, get } = setUp()
+  const opening = async () => {
+    core.entry = { value: 'opened' }
+    return {}
+  }
+  Object.assign(core, { opening })
+  expect(await get()).toBe('opened')
 })

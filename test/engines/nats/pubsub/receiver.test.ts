@@ -71,3 +71,16 @@ it('fragments are reassembled, but cannot contain further fragments', () => {
   expect(nested.flatMap((fragment) => receive(fragment))).toEqual(['1 undecodable'])
   expect(splitPacket(whole, 100).flatMap((fragment) => receive(fragment))).toEqual(['x'.repeat(100)])
 })
+
+it('a packet that is malformed or empty, or that the members reject, is counted', () => {
+  const { members, receive } = setUp()
+  members.handle.mockReturnValue(false)
+  const events = [receive(Buffer.alloc(2)), receive(packet(0, [])), receive(packet(0, [encode(1)]).subarray(0, -1))]
+  events.push(receive(header(HEARTBEAT, 2, 'b', undefined), SUBJECTS.members))
+  expect(events).toEqual(new Array(4).fill(['1 undecodable']))
+})
+
+it("a topic that is too long for a subject is rejected on another topic's subject", () => {
+  const named = packet(0, [encode(1)], { topic: 'x'.repeat(10_000) })
+  expect(setUp().receive(named)).toEqual(['1 undecodable'])
+})

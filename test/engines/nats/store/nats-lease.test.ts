@@ -107,3 +107,10 @@ it('a write catches up and tries again after a conflict, and a failed renewal do
   expect([(await runOut()).slice(0, 2), bucket.catchUp.mock.calls.length]).toEqual([['renewed 3000', 'lost 4000'], 1])
   expect(lease.signal.reason).toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
 })
+
+it('a result is read only once the local copy has caught up with the node that took the lease', async () => {
+  const { bucket, engine, lease, slot } = setUp()
+  slot.record = record(undefined)
+  bucket.reached = async () => void Object.assign(engine, { read: () => ({ value: 'other' }) })
+  expect([await lease.complete('late'), bucket.catchUp.mock.calls.length]).toEqual([{ value: 'other' }, 1])
+})
