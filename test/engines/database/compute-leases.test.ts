@@ -1,12 +1,13 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { ComputeLeases } from '../../../src/engines/database/compute-leases.ts'
-import { LEASE_PREFIX, type WriteStep } from '../../../src/engines/database/driver.ts'
+import { CLEAR_MARKER, LEASE_PREFIX, type WriteStep } from '../../../src/engines/database/driver.ts'
 import type { Reads } from '../../../src/engines/database/reads.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
 import type { Writes } from '../../../src/engines/database/writes.ts'
 import { decode, encode } from '../../../src/erlang/term/index.ts'
 import type { Delete, Lease, LeaseOptions, Put } from '../../../src/store/engine/engine.ts'
+import { SEPARATOR } from '../../../src/store/engine/namespace-keys.ts'
 import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { NO_VERSION, Version } from '../../../src/store/engine/version.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -79,6 +80,7 @@ function twoNodes() {
     closing,
     isHeld: () => live(LEASE_PREFIX + KEY) !== undefined,
     poll,
+    rows,
     stored,
     submit,
   }
@@ -210,4 +212,32 @@ describe('a failed computation', () => {
     nodes.clock.advance(delayMs)
     expect(await nodes[name].acquire(KEY, {})).toMatchObject({ kind: 'lease' })
   })
+})
+
+describe('a clear', () => {
+  it('leaves no marker behind, and keeps the leases of other namespaces', async () => {
+    const { a, b, rows } = twoNodes()
+    const key = `other${SEPARATOR}${KEY}`
+    await a.acquire(key, { wait: false })
+    await b.invalidate('', {})
+    expect([...rows.keys()]).toEqual([LEASE_PREFIX + key])
+  })
+
+  it('does not affect a lease that was taken after its marker, even while that marker exists', async () => {
+    const { a, stored, submit } = twoNodes()
+    await submit([{ kind: 'put', key: CLEAR_MARKER, value: null }])
+    await (await take(a)).complete('computed')
+    expect(stored()).toBe('computed')
+  })
+})
+
+it('a claim or a result that the server refuses is not retried', async () => {
+  const { a, beforeWrite } = twoNodes()
+  const refusal = new StoreError('ERR_STORE_REFUSED', 'refused')
+  beforeWrite.mockRejectedValueOnce(refusal)
+  await expect(take(a)).rejects.toBe(refusal)
+
+  const lease = await take(a)
+  beforeWrite.mockRejectedValueOnce(refusal)
+  await expect(lease.complete('computed')).rejects.toBe(refusal)
 })

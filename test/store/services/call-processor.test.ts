@@ -1,6 +1,8 @@
-import { describe, expect, it, vi } from 'vitest'
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
-import { HEAD } from '../../../src/store/engine/service-keys.ts'
+import { CREATED, HEAD } from '../../../src/store/engine/service-keys.ts'
 import { CallProcessor, type CallProcessorHost } from '../../../src/store/services/call-processor.ts'
 import type { DraftChanges } from '../../../src/store/services/draft.ts'
 import { noted, unchanged } from '../../../src/store/services/reply-wrappers.ts'
@@ -33,6 +35,7 @@ function scene(handle: (processor: CallProcessor, request: Term) => unknown, sto
     answers,
     host,
     later,
+    processor,
     stored,
     writes,
     call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
@@ -152,4 +155,119 @@ describe('the call processor', () => {
       [1, 2, 3, 4, 5],
     ])
   })
+})
+
+/** Each call counts, and the request `slow` then waits for `result`. */
+function slowScene() {
+  const result = deferred<string>()
+  const given = scene((processor, request) => {
+    const counted = count(processor)
+    return request === 'slow' ? result.promise : counted
+  })
+  onTestFinished(() => given.processor.end())
+  const settle = async (): Promise<void> => {
+    for (await setImmediate(); given.later.length + given.writes.length > 0; await setImmediate()) {
+      given.turn()
+      if (given.writes.length > 0) given.store()
+    }
+  }
+  return { ...given, result, settle }
+}
+
+describe('a running handler', () => {
+  it('is not started again by a resend, and an outdated resend is not run either', async () => {
+    const { answers, call, result, settle, stored } = slowScene()
+    for (let i = 0; i < 2; i++) call(2, 'slow')
+    await settle()
+    result.resolve('done')
+    await settle()
+    call(1)
+    await settle()
+    expect([stored.get('count'), answers]).toEqual([
+      1,
+      [
+        [2, 'done'],
+        [1, null],
+      ],
+    ])
+  })
+
+  it.each(['resolve', 'reject'] as const)("can %s without affecting its slot's next call", async (end) => {
+    const { answers, call, result, settle } = slowScene()
+    call(1, 'slow')
+    call(2)
+    await settle()
+    result[end]('abandoned')
+    await settle()
+    call(2)
+    await settle()
+    expect(answers).toEqual([
+      [2, 2],
+      [2, 2],
+    ])
+  })
+
+  it('delays idleness until its reply is sent, and a draining processor starts no further call', async () => {
+    const { answers, call, processor, result, settle } = slowScene()
+    const done: unknown[] = []
+    call(1, 'slow')
+    processor.drain(() => done.push('drained'))
+    processor.whenIdle(() => done.push([...answers]))
+    call(2, '', 1)
+    await settle()
+    expect(done.splice(0)).toEqual(['drained'])
+    result.resolve('done')
+    await settle()
+    expect(done).toEqual([[[1, 'done']]])
+  })
+})
+
+it.each(['before', 'during'])('a processor that loses its head %s a write stops once, and sends no reply', (when) => {
+  const { answers, call, host, processor, store, turn, writes } = scene(count)
+  const lost = vi.spyOn(host, 'lost').mockImplementation(() => {})
+  call(1)
+  processor.headChanged([1, 1, host.id], {} as never)
+  expect(lost).not.toHaveBeenCalled()
+
+  if (when === 'during') turn()
+  for (let i = 0; i < 2; i++) processor.headChanged([2, 1, 2], {} as never)
+  if (when === 'during') store()
+  call(2)
+  turn()
+  expect([answers, writes, lost.mock.calls.length, processor.draft.read('count')]).toEqual([[], [], 1, 1])
+})
+
+it.each(['its write fails', 'it is no longer current'])('a processor stops without a reply if %s', (event) => {
+  const { answers, call, host, turn } = scene(event === 'its write fails' ? count : () => 'read')
+  const lost = vi.spyOn(host, 'lost').mockImplementation(() => {})
+  host.write = (_changes, _head, done) => done(undefined, new Error('fenced'))
+  host.isCurrent = () => false
+  call(1)
+  turn()
+  expect([answers, lost.mock.calls.length]).toEqual([[], 1])
+})
+
+it('a handler or atomic code that throws leaves no change', () => {
+  const fail = (processor: CallProcessor): never => {
+    throw count(processor)
+  }
+  const { answers, call, processor, turn, writes } = scene(fail)
+  expect(() => processor.atomically(() => fail(processor))).toThrow()
+  call(1)
+  turn()
+  expect([answers, writes]).toEqual([[[1, 1]], []])
+})
+
+it("only the first write records the creation time, and each expects its predecessor's version", () => {
+  const { call, host, turn } = scene(count)
+  const writes: unknown[] = []
+  host.write = (changes, head, done) => done(writes.push([head, changes.has(CREATED), changes.get(HEAD)]) as never)
+  for (const number of [1, 2]) {
+    call(number)
+    turn()
+  }
+  expect(writes).toEqual([
+    ['absent', true, [1, 1, 1]],
+    [1, false, [1, 2, 1]],
+  ])
 })

@@ -19,13 +19,13 @@ it.each<[string, (state: ServiceState) => unknown]>([
   ['entries()', (state) => [...state.entries()][0]?.[1]],
   ["a call's view", (state) => state.viewFor(new Transaction()).get('map')],
 ])('editing an uncommitted Map from %s does not change the state', (_, read) => {
-  const { state } = stateOver()
+  const { draft, state } = stateOver()
   const original = new Map([[1, 1]])
   state.set('map', original)
   original.set(2, 2)
   const copy = read(state) as Map<number, number>
   copy.set(3, 3)
-  expect(state.get('map')).toEqual(new Map([[1, 1]]))
+  for (const map of [state.get('map'), draft.take().get('map')]) expect(map).toEqual(new Map([[1, 1]]))
 })
 
 it('iteration omits deleted and internal keys, and deleting a missing key is no change', () => {

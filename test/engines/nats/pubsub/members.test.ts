@@ -127,7 +127,7 @@ it('a count needs no timer without members, omits silent ones, and fails if it i
   await expect(members.count('topic', { signal: AbortSignal.abort('aborted') })).rejects.toBe('aborted')
 })
 
-it('a node announces itself at each connect and heartbeat, and answers queries, until it has said goodbye once', () => {
+it('a node announces itself at each connect and heartbeat, and answers queries, until it has sent BYE once', () => {
   const { clock, members, packets, receive } = setUp()
   const exercise = () => {
     members.open()
@@ -142,7 +142,7 @@ it('a node announces itself at each connect and heartbeat, and answers queries, 
   expect(exercise()).toEqual([])
 })
 
-it('a node that closes says goodbye, and sends nothing afterwards', async () => {
+it('a node that closes sends BYE, and sends nothing afterwards', async () => {
   const { members, packets, receive } = setUp()
   members.close()
   receive(HEARTBEAT, 'b')
@@ -150,7 +150,7 @@ it('a node that closes says goodbye, and sends nothing afterwards', async () => 
   expect(packets.slice(2)).toEqual([[BYE]])
 })
 
-it('a name is reported as shared if a replaced sender returns, but not after a restart or a goodbye', () => {
+it('a name is reported as shared if a replaced sender returns, but not after a restart or a BYE', () => {
   const { joined, members, receive } = setUp()
   const report = vi.spyOn(members.sharedNames, 'report').mockImplementation(() => {})
   for (const sender of [1, 2, 3]) receive(HEARTBEAT, 'b', sender)

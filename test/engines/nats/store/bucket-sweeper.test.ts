@@ -49,7 +49,7 @@ it.each([
   },
 )
 
-it.each(['is closed', 'lacks permission'])('a sweeper that %s stops for good', async (reason) => {
+it.each(['is closed', 'lacks permission'])('a sweeper that %s stops permanently', async (reason) => {
   const { advance, clock, put, remove, sweeper } = setUp()
   remove.mockRejectedValue({ name: 'PermissionViolationError' })
   put('a', 0)
