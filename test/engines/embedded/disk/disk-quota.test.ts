@@ -6,9 +6,9 @@ import type { Replica } from '../../../../src/engines/embedded/replication/repli
 import type { EngineContext } from '../../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 
-function setUp(nodes: string[] = [], members?: string[]) {
+function setUp(nodes: string[] = [], members?: string[], loader?: string[]) {
   const [conditions, warn, sent] = [new Conditions(new FakeClock()), vi.fn(), [] as string[]]
-  const context = { name: 'shop', host: { name: 'a', conditions }, logger: { warn }, options: { members } }
+  const context = { name: 'shop', host: { name: 'a', conditions }, logger: { warn }, options: { members, loader } }
   const isConnected = (node: string) => node === 'a' || nodes.includes(node)
   const replica = { nodes, isConnected, options: { durable: true }, table: { storedBytes: 0 } } as unknown as Replica
   const quota = new DiskQuota(context as unknown as EngineContext, replica, (_, notice) => sent.push(`${notice}`))
@@ -73,6 +73,13 @@ it('with members, the quota is what a majority has room for', () => {
 
   notify('c', DISK_FAULT_QUOTA)
   expect(replica.quota).toMatchObject({ bytes: 1000, failedMember: 'c' })
+})
+
+it("with a list of loaders, another node's larger disk does not raise the quota", () => {
+  const { fill, notify, replica } = setUp(['b'], undefined, ['b'])
+  fill(0)
+  notify('b', 500)
+  expect(replica.quota.bytes).toBe(500)
 })
 
 it('a node without a directory says so once, and cannot stand in for a disk', () => {
