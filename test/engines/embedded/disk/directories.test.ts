@@ -8,6 +8,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../../../src/erlang/term/index.ts'
 import { startNodeProcess } from '../../../support/child.ts'
 import type { OsProcess } from '../../../support/os-process.ts'
+import { allowWarnings } from '../../../support/warnings.ts'
 import { type Actor, Stage } from '../stage.ts'
 
 const KEEPER = fileURLToPath(new URL('./shopkeeper.ts', import.meta.url))
@@ -136,6 +137,7 @@ describe('a directory whose last process cannot be checked', () => {
   })
 
   it('makes all calls of a store wait, also those from Elixir and Erlang', async () => {
+    allowWarnings('store.peek() was called before')
     await alone(async ({ engine }) => void (await engine.submit(put('x', 5), WAIT)))
     leaveLock(8000)
     await using stage = new Stage()
