@@ -24,7 +24,7 @@ it('ends its failure streak with each success, synchronous or not, and once when
 })
 
 describe('a subscription with a schema', () => {
-  /** Each message is the result of its own validation. */
+  /** Each message doubles as its validation result. */
   function setUp(maxBytes = 2 ** 30) {
     const received: unknown[] = []
     const gate = new SchemaGate({ '~standard': { validate: (result: unknown) => result } } as never, maxBytes)

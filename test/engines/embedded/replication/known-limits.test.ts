@@ -14,7 +14,7 @@ import { checkSchedule } from '../simulation/store-checker.ts'
 
 type Action<Kind> = Extract<ReplicaAction, { kind: Kind }>
 
-/** Returns a function that lists a store's actions of one kind. */
+/** Returns a function that lists a store's actions with a given `kind`. */
 function recordActions() {
   const spy = vi.spyOn(Replica.prototype, 'emit')
   vi.spyOn(Replica.prototype, 'send').mockImplementation(function (this: Replica, to, message) {

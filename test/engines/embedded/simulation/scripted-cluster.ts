@@ -101,7 +101,7 @@ export class ScriptedCluster {
     throw new Error('the nodes never stop sending messages')
   }
 
-  /** @param names the nodes whose timers fire. By default, those of all nodes that are not paused do */
+  /** @param names the nodes whose timers fire. Default: every node that is not paused */
   wait(durationMs: number, names?: readonly string[]): void {
     const until = this.now + durationMs
     for (;;) {

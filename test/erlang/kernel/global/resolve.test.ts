@@ -14,7 +14,7 @@ import { LogBook } from '../../process/network.ts'
 const [OURS, THEIRS] = [new Pid('b@host', 1, 0, 1), new Pid('c@host', 1, 0, 1)]
 const CUSTOM = new ExternalFun(atom('app'), atom('random_exit_name'), 3)
 
-/** Compares the names of `b@host` with those of a partner. Both have registered one name. */
+/** Compares `b@host`'s names with a partner's. Both have registered one name. */
 async function compare(method: ExternalFun, { answer = null as Term, partner = 'c@host', pid = THEIRS } = {}) {
   const signals: string[] = []
   const note = (what: string) => (to: Pid) => signals.push(`${what} ${to.nodeAtom.name}`)

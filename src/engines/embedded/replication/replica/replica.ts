@@ -54,7 +54,7 @@ import { TickScheduler } from './tick-scheduler.ts'
  * The engine calls a method for each event, passing the monotonic time, and then executes `actions`. It calls `flush`
  * at the end of each event loop turn, which batches that turn's entries into one message per follower and one save.
  *
- * The invariants beside the fields hold between events.
+ * The fields' invariants hold between events.
  */
 export abstract class Replica {
   /**
@@ -88,8 +88,8 @@ export abstract class Replica {
   /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. Never decreases. */
   logGaps = 0
   /**
-   * The nodes that have sent a compatible hello, and have not disconnected or said goodbye since. Of any other node, only
-   * a hello is handled.
+   * The nodes that have sent a compatible hello, and have not disconnected or closed the store since. Other nodes'
+   * messages are ignored, except for a hello.
    */
   readonly peers = new Map<string, PeerInfo>()
   readonly owners: EphemeralOwners

@@ -35,7 +35,7 @@ const remove = (key: string) => put(key, { bytes: undefined })
 const conflictsOf = ({ actions }: DrivenNode) =>
   actions.flatMap((it) => (it.kind === 'conflict' ? it.conflict.key : []))
 
-/** The vector of a side that went on without the entry `1b:4`. */
+/** The vector of a side that continued without the entry `1b:4`. */
 const RIVAL = [at('1b:3'), at('2c:5')]
 
 describe('a conditional write that was pending during a stall', () => {

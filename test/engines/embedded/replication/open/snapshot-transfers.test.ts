@@ -13,7 +13,7 @@ function start(followers: readonly string[] = [], durable = true): DrivenNode {
   return a
 }
 
-/** Lets an empty node join. Returns a function that acknowledges its parts, and counts those of the next turn. */
+/** Lets an empty node join. Returns a function that acknowledges its parts, and counts the next turn's parts. */
 function copyTo(a: DrivenNode, peer: string): () => number {
   greet(a, peer, { hasData: false })
   a.receive(peer, join('0:0'))

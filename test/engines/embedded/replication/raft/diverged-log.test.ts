@@ -9,7 +9,7 @@ const MEMBERS = ['a', 'b', 'c']
 const rewindsOf = ({ actions }: DrivenVoter) => actions.filter(({ kind }) => kind === 'rewound').length
 
 describe('a member whose store has run without `members`', () => {
-  /** It had applied two entries of its own, as the leader of one side of a partition. */
+  /** The replica applied two entries while it led one side of a partition. */
   function start(): DrivenVoter {
     const a = new Driver(new VoterReplica({ ...OPTIONS, members: MEMBERS }))
     const meta = { currentTerm: term('2a'), incarnation: 0, incarnations: [], recovered: true }
