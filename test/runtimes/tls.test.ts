@@ -206,6 +206,19 @@ describeOtp('TLS', (release) => {
       await expectUnverified(subject, /"CN=old" has X.509 version 1, so an attacker/)
     })
 
+    // 1.0.0 connects to these on the old Deno. The other runtimes have their own rules.
+    if (runtime === 'Deno 2.9.6') {
+      const signings = ['-sha1', '-sha224', '-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max']
+      it.each(signings)('accepts a version 1 certificate that is signed with %s', async (signing) => {
+        openssl('req -x509 -newkey rsa:2048 -nodes -subj /CN=rsa -keyout root.key -out root.crt')
+        sign('old', 'root', `-days 2 ${signing}`)
+
+        const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'root'), checkHost: false })
+        expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
+        await expectUnverified(subject, /"CN=old" has X.509 version 1/)
+      })
+    }
+
     it.each(Object.entries(MALFORMATIONS))('refuses a dialed peer whose certificate has %s', async (_, malform) => {
       // A copy of a valid certificate without its key, and a certificate from another CA with the trusted one's name.
       openssl(`req -x509 ${newKey('namesake', 'authority')} -out namesake.crt`)

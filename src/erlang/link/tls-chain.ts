@@ -82,8 +82,8 @@ function isSignedBy({ x509, content, signature }: SentCertificate, issuer: X509C
   }
 
   // Deno's `X509Certificate.verify()` fails for RSA-PSS, which its TLS client accepts.
-  const pss = { key, padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_DIGEST }
-  const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : ['sha256', 'sha384', 'sha512']
+  const pss = { key, padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_AUTO }
+  const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : ['sha256', 'sha384', 'sha512', 'sha224', 'sha1']
   const schemes = key.asymmetricKeyType === 'rsa' ? [key, pss] : [key]
   try {
     return hashes.some((hash) => schemes.some((scheme) => verify(hash, content, scheme, signature)))
