@@ -34,7 +34,9 @@ describeServer(POSTGRES, 'behind a proxy', (server) => {
     onTestFinished(() => sql.end())
     await sql`select set_config('search_path', '', false)`
     const location = { schema: undefined, searchPath: undefined }
-    const found = await openInstallation((text) => sql.unsafe(text).values(), location, {} as never)
+    const found = await openInstallation((text) => sql.unsafe(text).values(), location, {} as never, {
+      hasFailed: false,
+    })
     expect(found.schema).toBe('app')
   })
 

@@ -41,6 +41,7 @@ const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [
 export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
   const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
+  const upgrade = { hasFailed: false }
 
   return serverEngine(
     {
@@ -49,7 +50,8 @@ export function postgres(url: string | undefined, options: PostgresStoreOptions 
       settings: [url, poolSize, schema, password],
       // A step has at most one key, so a group never has to lock the whole store.
       maxGroupSteps: MAX_KEY_LOCKS,
-      connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context, password),
+      connect: (context) =>
+        PostgresConnection.open({ url: url as string, poolSize, schema, password }, context, upgrade),
       classify: classifyError,
     },
     `${redactUrl(url as string)} ${schema ?? ''}`,

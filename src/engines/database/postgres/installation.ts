@@ -1,7 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
 import { CLEANUP_OBJECTS } from './cleanup.ts'
-import { classifyError } from './failures.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { READ_BACK_OBJECTS } from './read-back.ts'
@@ -33,6 +32,11 @@ export interface Installation {
   readonly readsBack: boolean
 }
 
+/** Outlives a connection, because a guard against DDL may close the one that attempts the upgrade. */
+export interface Upgrade {
+  hasFailed: boolean
+}
+
 interface CatalogObject {
   readonly oid: number
   readonly isUsable: boolean
@@ -55,6 +59,8 @@ interface Catalog {
 }
 
 export const INSUFFICIENT_PRIVILEGE = '42501'
+/** Long enough for another node's upgrade, but not for an administrator's open transaction. */
+const UPGRADE_LOCK_TIMEOUT_MS = 500
 
 /**
  * `pg_dump` and `pg_restore` leave an empty search path on a pooler's connection, which would hide the installation. The
@@ -90,6 +96,7 @@ export async function openInstallation(
   query: Query,
   location: Location,
   context: ConnectContext,
+  upgrade: Upgrade,
 ): Promise<Installation> {
   const isReconnect = context.previous !== undefined
   const catalog = await readCatalog(query)
@@ -109,10 +116,7 @@ export async function openInstallation(
 
     const isComplete = missing.length === 0 && objects.size === Object.keys(OBJECTS).length
     if (!isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
-      // The node can work without the newer objects, whether a missing privilege or an event trigger forbids them.
-      await query(setupSql(schema)).catch((error: unknown) => {
-        if (missing.length > 0 || classifyError(error, 'other') === 'busy') throw error
-      })
+      await (missing.length > 0 ? query(setupSql(schema)) : tryUpgrade(query, schema, upgrade))
       if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
       objects = objectsIn(await readCatalog(query), schema)
     }
@@ -140,6 +144,14 @@ export async function openInstallation(
   }
   const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0
   return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack }
+}
+
+/** Adds the newer objects if it can. A node works without them, so no failure may keep it from starting. */
+async function tryUpgrade(query: Query, schema: string, upgrade: Upgrade): Promise<void> {
+  if (upgrade.hasFailed) return
+  await query(setupSql(schema, { lockTimeoutMs: UPGRADE_LOCK_TIMEOUT_MS })).catch(() => {
+    upgrade.hasFailed = true
+  })
 }
 
 /** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */

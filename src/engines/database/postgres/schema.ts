@@ -59,12 +59,15 @@ export const REVOKED_STATE = '01T01'
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
 const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
 
-/**
- * Returns the SQL that creates whatever is missing in a schema, in one transaction.
- *
- * @param grantee a role that is about to get access, and so needs no warning
- */
-export function setupSql(schema: string, grantee?: string): string {
+interface SetupOptions {
+  /** A role that is about to get access, and so needs no warning. */
+  readonly grantee?: string | undefined
+  readonly lockTimeoutMs?: number
+}
+
+/** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
+export function setupSql(schema: string, { grantee, lockTimeoutMs }: SetupOptions = {}): string {
+  const timeout = lockTimeoutMs === undefined ? '' : `set local lock_timeout = ${lockTimeoutMs};\n`
   const exemption =
     grantee === undefined ? '' : `excluded := array_remove(excluded, quote_ident(${literal(grantee)}));\n`
   const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
@@ -77,7 +80,7 @@ declare
   original_path text := current_setting('search_path'); home oid; existing name[]; item record;
   excluded text[] := '{}';
 begin
-perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
+${timeout}perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
 if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
 home := (select oid from pg_namespace where nspname = ${literal(schema)});
 perform set_config('search_path', ${literal(identifier(schema))}, true);

@@ -68,15 +68,31 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.7.0') })
   })
 
-  it.for(['P0001', 'XX000', '25006'])('works without the newest functions if a trigger raises %s', async (code) => {
+  it.for([
+    ...['P0001', 'XX000', '25006', '57014'].map((code) => `raise sqlstate '${code}'`),
+    'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)',
+  ])('works without the newest functions if a trigger runs %s', async (guard) => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
     await using admin = connect(db.adminUrl)
     await admin.unsafe(`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5;
-      create function forbid() returns event_trigger language plpgsql as $$ begin raise sqlstate '${code}'; end $$;
+      create function forbid() returns event_trigger language plpgsql as $$ begin ${guard}; end $$;
       create event trigger guard on ddl_command_start execute function forbid()`)
 
     expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
+  })
+
+  it('works without the newest functions while the transaction that adds them is open', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
+    const { text } = await runCommand(['store', 'schema'])
+
+    await db.sql.begin(async (migration) => {
+      await migration.unsafe(text)
+      expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
+    })
+    expect(await countStart(db.url)).toEqual({ count: 3, logs: expect.not.stringContaining('tsunagi store schema') })
   })
 
   it('goes into the current schema, with a warning, if the role cannot create another', async () => {
