@@ -208,7 +208,7 @@ describeOtp('TLS', (release) => {
 
     // 1.0.0 connects to these on the old Deno. The other runtimes have their own rules.
     if (runtime === 'Deno 2.9.6') {
-      const signings = ['-sha1', '-sha224', '-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max']
+      const signings = ['-sha1', '-sha224', '-sha3-256', '-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max']
       it.each(signings)('accepts a version 1 certificate that is signed with %s', async (signing) => {
         openssl('req -x509 -newkey rsa:2048 -nodes -subj /CN=rsa -keyout root.key -out root.crt')
         sign('old', 'root', `-days 2 ${signing}`)

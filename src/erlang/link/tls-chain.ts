@@ -18,6 +18,8 @@ interface SentCertificate extends SignedCertificate {
 
 const FIXED_DENO = '2.9.10'
 const UNTRUSTED_CODE = 'UNABLE_TO_VERIFY_LEAF_SIGNATURE'
+/** The most common come first. Deno accepts the others only in a version 1 certificate. */
+const HASHES = ['sha256', 'sha384', 'sha512', 'sha224', 'sha1', 'sha3-256', 'sha3-384', 'sha3-512', 'sha3-224']
 
 /** Returns an error code if the runtime has accepted a dialed peer's chain that is not valid. */
 export function missedChainError(socket: TLSSocket, { clientCa }: TlsSettings): string | undefined {
@@ -83,7 +85,7 @@ function isSignedBy({ x509, content, signature }: SentCertificate, issuer: X509C
 
   // Deno's `X509Certificate.verify()` fails for RSA-PSS, which its TLS client accepts.
   const pss = { key, padding: constants.RSA_PKCS1_PSS_PADDING, saltLength: constants.RSA_PSS_SALTLEN_AUTO }
-  const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : ['sha256', 'sha384', 'sha512', 'sha224', 'sha1']
+  const hashes = key.asymmetricKeyType === 'ed25519' ? [null] : HASHES
   const schemes = key.asymmetricKeyType === 'rsa' ? [key, pss] : [key]
   try {
     return hashes.some((hash) => schemes.some((scheme) => verify(hash, content, scheme, signature)))
