@@ -1,13 +1,19 @@
-import { verify, X509Certificate } from 'node:crypto'
-import { describe, expect, it } from 'vitest'
+import { type KeyObject, verify, X509Certificate } from 'node:crypto'
+import { beforeAll, expect, it } from 'vitest'
 import { splitCertificate } from '../../../src/erlang/link/tls-der.ts'
 import { makeCertificates } from '../../support/certificates.ts'
 import { MALFORMATIONS } from '../../support/malformed-certificates.ts'
+import { describeTools } from '../../support/tools.ts'
 
-describe('splitCertificate', () => {
-  const { ca, cert } = makeCertificates()
-  const { publicKey } = new X509Certificate(ca)
-  const { raw } = new X509Certificate(cert)
+describeTools('splitCertificate', ['openssl'], () => {
+  let publicKey: KeyObject
+  let raw: Buffer
+
+  beforeAll(() => {
+    const { ca, cert } = makeCertificates()
+    publicKey = new X509Certificate(ca).publicKey
+    raw = new X509Certificate(cert).raw
+  })
 
   function isAuthentic(der: Buffer): boolean {
     const parts = splitCertificate(der)
