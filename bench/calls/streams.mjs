@@ -8,8 +8,7 @@
  * collection makes uploads vary from one process start to the next, so they and small items run in fresh processes several
  * times, and show the range of the starts' medians. `--starts` sets that number for every workload.
  *
- * HTTP sends items as JSON Lines, corked for each turn of the event loop. A relay process adds the delay. The last release
- * runs without `readAheadBytes`, which it lacks.
+ * HTTP sends items as JSON Lines, corked for each turn of the event loop. A relay process adds the delay.
  */
 import { once } from 'node:events'
 import http from 'node:http'
@@ -140,8 +139,7 @@ async function measure({ amount, command, delayMs, isJoined, options }) {
     const server = await spawn({ kind, port, isJoined })
     const target = delayMs === undefined ? port : await freePort()
     if (delayMs !== undefined) await spawn({ kind: 'relay', port: target, target: port, delayMs })
-    const known = kind === 'released' ? { readAhead: options?.readAhead } : options
-    const client = await spawn({ kind, port: await freePort(), target, options: known })
+    const client = await spawn({ kind, port: await freePort(), target, options })
     const cpu = async () => (await server('cpu')) + (await client('cpu'))
     return async () => {
       const [before, startedAt] = [await cpu(), performance.now()]
