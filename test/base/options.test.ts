@@ -91,3 +91,23 @@ describe('errors', () => {
     expect(picture(value)).toBe(text)
   })
 })
+
+test.each([
+  [{ ttl: 5, token: 'secret' }, '{ ttl, token }'],
+  [{}, 'an object'],
+  [['secret'], 'an Array'],
+  [new Set(), 'a Set'],
+  [Promise.resolve(), 'a promise'],
+  [() => {}, 'a function'],
+  ['secret', 'a string'],
+  [0, 'a number'],
+  [null, 'null'],
+])('rejectArgument describes %o without its values, and names the fix', (given, described) => {
+  expect(() => rejectArgument(undefined, 'put()', 'Remove it')).not.toThrow()
+  expect(() => rejectArgument(given, 'put()', 'Remove it')).toThrow(
+    expect.objectContaining({
+      code: 'ERR_INVALID_OPTION',
+      message: `put() does not take ${described} there. Remove it`,
+    }),
+  )
+})
