@@ -92,7 +92,7 @@ describe('errors', () => {
   })
 })
 
-test.each([
+it.each([
   [{ ttl: 5, token: 'secret' }, '{ ttl, token }'],
   [{}, 'an object'],
   [['secret'], 'an Array'],
@@ -103,8 +103,8 @@ test.each([
   [0, 'a number'],
   [null, 'null'],
 ])('rejectArgument describes %o without its values, and names the fix', (given, described) => {
-  expect(() => rejectArgument(undefined, 'put()', 'Remove it')).not.toThrow()
-  expect(() => rejectArgument(given, 'put()', 'Remove it')).toThrow(
+  expect(() => check.rejectArgument(undefined, 'put()', 'Remove it')).not.toThrow()
+  expect(() => check.rejectArgument(given, 'put()', 'Remove it')).toThrow(
     expect.objectContaining({
       code: 'ERR_INVALID_OPTION',
       message: `put() does not take ${described} there. Remove it`,
