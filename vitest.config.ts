@@ -46,7 +46,7 @@ const fullSuite = {
     enabled: true,
     checker: 'tsc',
     include: ['test/**/*.test-d.ts'],
-    tsconfig: './tsconfig.json',
+    tsconfig: './test/tsconfig.json',
     // `npm run typecheck` reports those.
     ignoreSourceErrors: true,
   },
