@@ -13,7 +13,7 @@ const NODE = {
     'spawn start send call cast multiCall abcast exit supervise supervisor register unregister whereis registered pg global',
   'Inspect the node':
     'dashboard conditions logger clock peers links lastError listening servesEpmd acceptCounts age creation processes processInfo survey counts [custom]',
-  Deprecated: 'discovery serviceHost',
+  Deprecated: 'serviceHost',
 }
 
 const STORE = {
@@ -21,11 +21,10 @@ const STORE = {
   "Read this node's copy": 'peek has entry keys entries',
   'Write values': 'put putMany update increment expire write take delete deleteMany clear',
   'Follow changes': 'watch events on once off',
-  'Coordinate nodes': 'lock leader singleton service ownerOf roles',
+  'Coordinate nodes': 'lock leader singleton service roles',
   'Share functions': 'call define run functions',
   'Open and close': 'constructor ready leave close closed [asyncDispose]',
   'Inspect the store': 'name engine keep directory members capabilities status stats [custom]',
-  Deprecated: 'keyPage',
 }
 
 const TASKS = new Map(Object.entries({ TsunagiNode: NODE, LocalNode: NODE, Store: STORE, Values: STORE }))

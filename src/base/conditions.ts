@@ -154,11 +154,6 @@ export class Conditions {
     this.#record(applyDefinition(given), FAILURE_MEMORY_MS, given.about)
   }
 
-  /** @internal @deprecated Use `reportFailure`. */
-  recordFailure(given: Condition): void {
-    this.#record(given, FAILURE_MEMORY_MS)
-  }
-
   #record(given: Condition, memoryMs: number, about?: readonly string[]): void {
     const { after, age, ttl, ...described } = resolveOptions(given, 'a condition', RULES)
     const { kind, subject } = described

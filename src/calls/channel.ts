@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
-import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
+import { type Atom, tuple } from '../erlang/term/index.ts'
 import type { CallerChannel, TrackedCall } from './caller/caller-channel.ts'
 import { OutlierDetector } from './caller/outliers.ts'
 import { CallStats } from './protocol/call-stats.ts'
@@ -73,20 +73,6 @@ export class CallChannel implements NodeService, CallerChannel {
   track(call: TrackedCall, id = ++this.#lastId): number {
     this.#attempts.add(id, call)
     return id
-  }
-
-  query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void {
-    const end = (): void => this.untrack(id)
-    const receive = ([kind, , value]: wire.WireMessage): void => {
-      end()
-      if (kind === wire.RESULT) answered(value)
-    }
-    const id = this.track({ node, receive, disconnected: end, fail: end })
-    try {
-      this.transport.send(node, [wire.CALL, id, service, target, '', []])
-    } catch {
-      end()
-    }
   }
 
   untrack(id: number): void {

@@ -130,7 +130,7 @@ export async function checkExposure(
 
 /** Returns the names in this machine's EPMD, and whether other machines can query it. */
 async function inspectLocalEpmd(
-  { discovery: { epmd, clock } }: LocalNode,
+  { serviceHost: { epmd, clock } }: LocalNode,
   signal: AbortSignal,
 ): Promise<{ readonly open: boolean; readonly message?: string }> {
   if (epmd === undefined) return { open: false }

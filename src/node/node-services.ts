@@ -1,6 +1,5 @@
 import { isLongHost } from '../base/node-name.ts'
 import { LoadBalancer } from '../calls/caller/balancer.ts'
-import { IdempotentTypos } from '../calls/caller/idempotent-typos.ts'
 import { SelectorCalls } from '../calls/caller/selector.ts'
 import { CallChannel } from '../calls/channel.ts'
 import { ModuleDirectory } from '../calls/modules.ts'
@@ -60,9 +59,8 @@ export class NodeServices {
 
     const calls = core.add(new CallChannel(core))
     const balancer = core.add(new LoadBalancer(core))
-    const typos = new IdempotentTypos(calls, this.rpc)
-    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, this.mesh.groups, typos)
-    const selectors = new SelectorCalls(core, balancer, this.rpc, typos)
+    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, this.mesh.groups)
+    const selectors = new SelectorCalls(core, balancer, this.rpc)
 
     this.host = core.add(new NodeInternals(core, this.mesh, calls, selectors))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)

@@ -39,9 +39,9 @@ export type { DefineOptions, Distributable, Functions, VersionedSource } from '.
 export type { Role, RoleKind } from './locks/candidates.ts'
 export { Leader, type LeaderEvents, type LeaderOptions } from './locks/leader.ts'
 export type { AcquiredLock } from './locks/locks.ts'
-export type { HoldOptions, LockHandle, Tenure } from './locks/roles.ts'
+export type { HoldOptions, LockHandle } from './locks/roles.ts'
 export { Singleton, type StartSingleton, type Stop } from './locks/singleton.ts'
-export { noted, unchanged, withReplayToken } from './services/reply-wrappers.ts'
+export { unchanged, withReplayToken } from './services/reply-wrappers.ts'
 export {
   type InlineService,
   Service,

@@ -102,16 +102,18 @@ describe('a condition', () => {
   })
 })
 
+const STUCK_CALL = { ...PAYMENTS, kind: 'stuck-call' } as const
+
 it('the failures of a peer are withdrawn until they recur, and nothing else is', () => {
   const { conditions, subjects } = setUp()
-  const condition = (subject: string, peer: string): Condition => ({ ...PAYMENTS, subject, peer, after: 0 })
-  conditions.recordFailure(condition('failure', 'b@host'))
-  conditions.recordFailure(condition('other peer', 'c@host'))
+  const condition = (subject: string, peer: string) => ({ ...STUCK_CALL, subject, peer, after: 0 })
+  conditions.reportFailure(condition('failure', 'b@host'))
+  conditions.reportFailure(condition('other peer', 'c@host'))
   conditions.raise(condition('state', 'b@host'))
 
   conditions.suspendFailures('b@host')
   expect(subjects()).toEqual(['other peer', 'state'])
-  conditions.recordFailure(condition('failure', 'b@host'))
+  conditions.reportFailure(condition('failure', 'b@host'))
   expect(subjects()).toHaveLength(3)
 })
 
@@ -133,7 +135,7 @@ it('a failure that keeps returning after it has expired is reported from its fir
     const { clock, conditions } = setUp()
     const start = clock.now()
     return Array.from({ length: 3 }, () => {
-      conditions.recordFailure({ ...PAYMENTS, ttl: 8000 })
+      conditions.reportFailure({ ...STUCK_CALL, ttl: 8000 })
       const reported = conditions.list().map(({ since }) => since - start)
       clock.advance(intervalMs)
       return reported

@@ -1,5 +1,5 @@
 /** @module-tag isolated */
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { OptionError, describe as picture, TsunagiError } from '../../src/base/errors.ts'
 import * as check from '../../src/base/options.ts'
 
@@ -30,17 +30,10 @@ describe('option validators', () => {
       expect(() => check.instance(value, 'x', 'a list', array)).toThrow('expected a list')
   })
 
-  it('warnOfUnknown names unknown options in one warning, once', () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    const known = ['timeout', 'signal']
-    for (let i = 0; i < 2; i++) check.warnAboutUnknownOptions({ timout: 'a secret', timeout: 1, x: 1 }, known, 'call')
-    expect(warn.mock.calls).toEqual([
-      [
-        'call: there is no such option, and it is ignored: timout (did you mean timeout?), x (known options are timeout, signal)',
-        { code: 'TSUNAGI_UNKNOWN_OPTION' },
-      ],
-    ])
-    warn.mockRestore()
+  it.each([5000, 'a secret', true, null, new Date(), () => {}])('rejects %s in place of the options', (given) => {
+    expect(() => check.rejectUnknownOptions(given as never, ['timeout', 'signal'])).toThrow(
+      /^options: expected an object such as \{ timeout, signal \}, got (null|a (number|string|boolean|Date|function))$/,
+    )
   })
 
   it('knownOnly rejects unknown options, suggests the most similar one, and never shows the value', () => {

@@ -224,7 +224,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
     app.acceptCounts,
     kv,
   )
-  capture(app.counts, app.discovery, app.serviceHost, app.cookieSource ?? '')
+  capture(app.counts, app.serviceHost, app.cookieSource ?? '')
 
   // Configurations with an error near a secret, and command output.
   const file = (name: string, text: string): string => {

@@ -1,6 +1,6 @@
 /** @module-tag slow */
 import { dirname } from 'node:path'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { createClient } from '../../src/elixir/client/index.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { Folder } from '../config/folder.ts'
@@ -130,17 +130,6 @@ describeOtp(
       await expect
         .poll(() => impatient.where().catch(String), { timeout: 20_000 })
         .toContain(`application is not running on ${old.name}`)
-    })
-
-    it('warn about a typo in the idempotent option', { tags: ['long'] }, async () => {
-      const [beam, node] = await scene.connected('elixir', { mesh: false })
-      using warn = vi.spyOn(node.logger, 'warn')
-      const options = { idempotent: ['sum', 'revrese'], timeout: 30_000 }
-      await node.proxy<Record<string, (list: number[]) => number>>({ nodes: beam.name }, 'lists', options).sum?.([])
-
-      await expect
-        .poll(() => warn.mock.calls.map(([, message]) => message), { timeout: 20_000 })
-        .toEqual([`idempotent: lists has no method revrese on ${beam.name} (did you mean reverse?)`])
     })
 
     it('reach libraries and included applications, which need not be started', { tags: ['long'] }, async () => {

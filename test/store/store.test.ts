@@ -429,11 +429,11 @@ describe('a store on a closing node', () => {
     await store.put('k', 1)
     const read: unknown[] = []
     a.on('nodedown', () => {
-      read.push([...store.keys()], store.peek('k'), store.keyPage().keys.length, store.get('missing'))
+      read.push([...store.keys()], store.peek('k'), store.get('missing'))
     })
     await a.close()
-    expect(read.slice(0, 3)).toEqual([['k'], 1, 1])
-    expect(await read[3]).toBeUndefined()
+    expect(read.slice(0, 2)).toEqual([['k'], 1])
+    expect(await read[2]).toBeUndefined()
     expect(() => [...store.keys()]).toThrow(expect.objectContaining({ code: 'ERR_CLOSED' }))
   })
 })

@@ -1,6 +1,6 @@
 import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import type { CallDeadlines } from '../../erlang/process/call-deadlines.ts'
-import type { Atom, Term } from '../../erlang/term/index.ts'
+import type { Atom } from '../../erlang/term/index.ts'
 import type { CallTransport } from '../protocol/transport.ts'
 import type { WireMessage } from '../protocol/wire.ts'
 import type { OutlierDetector } from './outliers.ts'
@@ -27,6 +27,4 @@ export interface CallerChannel {
   /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
   track(call: TrackedCall, id?: number): number
   untrack(id: number): void
-  /** Asks a service on Tsunagi's own behalf, without a trace, a timeout or retries. A failure is ignored. */
-  query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void
 }

@@ -21,7 +21,6 @@ import { decodeValue, onAnyAbort, splitSignals, UNAVAILABLE } from '../protocol/
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import { type BeamApplication, BeamApplications } from './beam-applications.ts'
 import { resolveCallSettings } from './call-settings.ts'
-import type { IdempotentTypos } from './idempotent-typos.ts'
 import { createRpcProxy, PROXY_OPTIONS, type ProxyOptions, type RemoteModule } from './rpc-proxy.ts'
 
 const REDIAL_INTERVAL_MS = 1000
@@ -57,13 +56,11 @@ export class SelectorCalls {
   readonly balancer: LoadBalancer
   readonly rpc: Rpc
   readonly applications: BeamApplications
-  readonly #typos: IdempotentTypos
 
-  constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc, typos: IdempotentTypos) {
+  constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc) {
     this.core = core
     this.balancer = balancer
     this.rpc = rpc
-    this.#typos = typos
     this.applications = new BeamApplications(core, rpc, () => balancer.wake())
   }
 
@@ -86,22 +83,14 @@ export class SelectorCalls {
     const pool = new NodePool(this, selector, module)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const { terms, types } = this.core.options
-    let unchecked = Array.isArray(options.idempotent) ? options.idempotent : undefined
 
     return createRpcProxy(pool.description, module, options.schemas, async (name, given) => {
       const { args = given, signals = [] } = splitSignals(given) ?? {}
       const sent = args.map((arg) => toOutgoingTerm(withPlainInstances(arg, types), terms))
       const call = new SelectorCall(this, pool, module, name, sent, { ...options, idempotent: isIdempotent(name) })
       const result = await call.start(signals)
-      if (unchecked !== undefined) this.#reportTypos(atom(call.target.node), module, unchecked)
-      unchecked = undefined
       return fromIncomingTerm(result, options.terms ?? terms)
     })
-  }
-
-  #reportTypos(node: Atom, module: string, idempotent: readonly string[]): void {
-    if (this.applications.of(node, module) === undefined) this.#typos.checkOnTsunagi(node, module, idempotent)
-    else this.#typos.checkOnBeam(node, module, idempotent)
   }
 }
 

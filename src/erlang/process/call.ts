@@ -1,5 +1,5 @@
 import { hasCode, OptionError, withStackOfCaller } from '../../base/errors.ts'
-import { duration, warnAboutUnknownOptions } from '../../base/options.ts'
+import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { isTimeoutReason } from '../../base/wait.ts'
 import { type Atom, atom } from '../term/atom.ts'
@@ -59,8 +59,8 @@ export function call(
   const { timeout = DEFAULT_TIMEOUT_MS, signal, terms } = options ?? {}
 
   try {
-    warnAboutUnknownOptions(options, CALL_OPTIONS, 'call')
-    warnAboutUnknownOptions(terms, TERM_OPTIONS, 'terms')
+    rejectUnknownOptions(options, CALL_OPTIONS)
+    rejectUnknownOptions(terms, TERM_OPTIONS, 'terms.')
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
     const target = toAddress(to, table.router.nodeAtom)

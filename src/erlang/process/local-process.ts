@@ -1,7 +1,7 @@
 import { channelWithoutContext, withoutContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
 import { OptionError } from '../../base/errors.ts'
-import { warnAboutUnknownOptions } from '../../base/options.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { Pid, type Reference } from '../term/identifiers.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
@@ -377,13 +377,13 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   }
 
   demonitor(ref: Reference, options: { readonly flush?: boolean } = {}): void {
-    warnAboutUnknownOptions(options, ['flush'], 'demonitor')
+    rejectUnknownOptions(options, ['flush'])
     if (!this.ended) demonitor(this.table, this, ref, options.flush === true)
   }
 
   alias(options: { readonly once?: boolean } = {}): Reference {
     this.#assertAlive()
-    warnAboutUnknownOptions(options, ['once'], 'alias')
+    rejectUnknownOptions(options, ['once'])
     const alias = new Alias(this.table.references, this, options.once === true)
     const relations = this.#ensureRelations()
     relations.aliases ??= new Set()

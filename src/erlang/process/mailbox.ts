@@ -1,7 +1,7 @@
 import { bindContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { duration, warnAboutUnknownOptions } from '../../base/options.ts'
+import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
 import { deferred } from '../../base/wait.ts'
@@ -361,7 +361,7 @@ export interface Receiver {
 export function receive(from: Receiver, match: Match | undefined, options: ReceiveOptions): Promise<Term> {
   const { timeout = Number.POSITIVE_INFINITY, signal } = options
   try {
-    warnAboutUnknownOptions(options, RECEIVE_OPTIONS, 'receive')
+    rejectUnknownOptions(options, RECEIVE_OPTIONS)
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
   } catch (error) {

@@ -1,6 +1,6 @@
 import { asBuffer } from '../../base/layout.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { warnAboutUnknownOptions } from '../../base/options.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
 import { Decoder } from './decoder.ts'
 import { DecodeError } from './errors.ts'
 import { fromIncomingTerm } from './json-values.ts'
@@ -30,7 +30,7 @@ const EMPTY_BUFFER = Buffer.alloc(0)
  * decode(Buffer.from('83680277026f6b612a', 'hex')) // {ok,42}
  */
 export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): Term {
-  warnAboutUnknownOptions(options, KNOWN_OPTIONS, 'decode')
+  rejectUnknownOptions(options, KNOWN_OPTIONS)
   const input = asBuffer(bytes)
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)

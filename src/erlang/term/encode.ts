@@ -2,7 +2,7 @@
 import { Buffer as NodeBuffer } from 'node:buffer'
 import { types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
-import { warnAboutUnknownOptions } from '../../base/options.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
 import type { Atom } from './atom.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
 import { EncodeError, TOO_DEEP } from './errors.ts'
@@ -79,7 +79,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
  * encode(tuple(atom('ok'), 42)) // <Buffer 83 68 02 77 02 6f 6b 61 2a>
  */
 export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer {
-  warnAboutUnknownOptions(options, KNOWN_OPTIONS, 'encode')
+  rejectUnknownOptions(options, KNOWN_OPTIONS)
   const term = options === undefined ? (value as Term) : toOutgoingTerm(value, options)
   const compressed = options?.compressed ?? false
   const context = acquireContext()

@@ -1,5 +1,5 @@
 import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { warnAboutUnknownOptions } from '../../base/options.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom, atomName, quoteAtom } from './atom.ts'
 import { BinaryParser } from './binary-parser.ts'
 import { setProperty } from './decoder.ts'
@@ -396,6 +396,6 @@ export function parseAll(text: string, options: ParseOptions = {}): Term[] {
 }
 
 function createParser(text: string, options: ParseOptions): Parser {
-  warnAboutUnknownOptions(options, ['binaries', 'maps', 'floats', 'creation', 'limits'], 'parse')
+  rejectUnknownOptions(options, ['binaries', 'maps', 'floats', 'creation', 'limits'])
   return new Parser(text, { floats: 'exact', ...options }, { ...defaultLimits, ...options.limits })
 }

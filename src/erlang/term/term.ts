@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { oneOf, warnAboutUnknownOptions } from '../../base/options.ts'
+import { oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom, quoteAtom } from './atom.ts'
 import type { Pid, Port, Reference } from './identifiers.ts'
 import {
@@ -131,7 +131,7 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
  * print(tuple(atom('ok'), { a: [1, 2.5] })) // {ok,#{a => [1,2.5]}}
  */
 export function print(term: Term, options: PrintOptions = {}): string {
-  warnAboutUnknownOptions(options, ['depth', 'length', 'indent', 'width'], 'print')
+  rejectUnknownOptions(options, ['depth', 'length', 'indent', 'width'])
   return printValue(term, options)
 }
 

@@ -506,8 +506,6 @@ export interface EngineFactory {
   readonly keep?: boolean
   /** Whether `keep: 'none'` is supported, which requires {@link StoreEngine.remote}. Default false. */
   readonly keepNone?: boolean
-  /** Whether {@link EngineStatus.nodes} lists the other nodes, which `ownerOf` requires. Default true. */
-  readonly listsNodes?: boolean
   /** @internal Where a server engine keeps its data, without credentials. Peers compare it before a store is open. */
   readonly location?: string
   /** @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */

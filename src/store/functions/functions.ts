@@ -1,6 +1,6 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
@@ -98,7 +98,7 @@ export class Functions {
     given: Distributable | string | VersionedSource,
     options: DefineOptions = {},
   ): Promise<FunctionInfo> {
-    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'define')
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     const definition = await this.#definition(name, given)
     if (definition.version === undefined) await this.#submit(toPut(definition), options)
     else await this.#replaceOlder(definition, options)
@@ -125,7 +125,7 @@ export class Functions {
     make: () => Distributable<A, R> | string | Promise<Distributable<A, R> | string>,
     options?: RunOptions,
   ): Promise<Awaited<R>> {
-    warnAboutUnknownOptions(options, RUN_OPTIONS, 'call')
+    rejectUnknownOptions(options, RUN_OPTIONS)
     if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
     if (this.#library.definition(name) === undefined) {
       this.#assertEnabled(name)
@@ -176,8 +176,8 @@ export class Functions {
    *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used and an argument or the result cannot
    *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
    */
-  run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
-    warnAboutUnknownOptions(options, RUN_OPTIONS, 'run')
+  async run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
+    rejectUnknownOptions(options, RUN_OPTIONS)
     const run = (): Promise<unknown> => this.#library.run(name, args, options)
     return this.#mayBeInTransit(name) ? this.#catchUp(options).then(run) : run()
   }
@@ -197,7 +197,7 @@ export class Functions {
    * @throws FunctionError `ERR_FUNCTION_REFUSED` if the loader does not list this node in `functions.from`
    */
   async remove(name: string, options: DefineOptions = {}): Promise<boolean> {
-    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'remove')
+    rejectUnknownOptions(options, WAIT_OPTIONS)
     this.#assertEnabled(name)
     return (await this.#submit({ kind: 'delete', key: functionKey(name) }, options)).changed[0] === true
   }

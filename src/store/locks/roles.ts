@@ -43,9 +43,6 @@ export interface LockHandle {
   readonly signal: AbortSignal
 }
 
-/** The former name of `LockHandle`. @deprecated Use {@link LockHandle}. */
-export type Tenure = LockHandle
-
 /** Options for `store.lock`. */
 export interface HoldOptions extends WaitOptions {
   /**

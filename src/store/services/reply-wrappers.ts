@@ -43,8 +43,3 @@ export class Noted {
 export function withReplayToken(reply: unknown, token: unknown): Noted {
   return new Noted(reply, token)
 }
-
-/** The former name of `withReplayToken`. @deprecated Use {@link withReplayToken}. */
-export function noted(answer: unknown, note: unknown): Noted {
-  return withReplayToken(answer, note)
-}

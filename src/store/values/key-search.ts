@@ -15,7 +15,7 @@ export interface KeyInfo {
   readonly expiresAt: number | undefined
 }
 
-/** Options of `store.keyPage`. */
+/** Options of `store.findKeys`. */
 export interface KeyPageOptions {
   /** Return only keys that contain this string, ignoring case. */
   readonly filter?: string | undefined
@@ -52,26 +52,13 @@ export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): P
   }
 
   const search = new KeySearch(options, filter ? core.liveNow(filter) : undefined)
-  for (const _ of searchLocally(core, search)) await yieldToEventLoop()
-  return search.page
-}
-
-/** The synchronous version of {@link findKeys}. */
-export function keyPage(core: StoreCore, options: KeyPageOptions = {}): KeyPage {
-  core.checkLocalRead('keyPage', 'findKeys')
-  const search = new KeySearch(options, options.filter ? core.liveNow(options.filter) : undefined)
-  Array.from(searchLocally(core, search))
-  return search.page
-}
-
-/** Feeds this node's entries to a search, and yields after each slice. */
-function* searchLocally(core: StoreCore, search: KeySearch): Generator<void, void, undefined> {
   core.finishLoading()
   let scanned = 0
   for (const [key, entry] of core.table.entries()) {
-    if (!core.isExpired(entry) && !search.offer(key, entry)) return
-    if (++scanned % KEYS_PER_SLICE === 0) yield
+    if (!core.isExpired(entry) && !search.offer(key, entry)) break
+    if (++scanned % KEYS_PER_SLICE === 0) await yieldToEventLoop()
   }
+  return search.page
 }
 
 type Match = readonly [key: string, entry: Entry]

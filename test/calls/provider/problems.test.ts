@@ -1,8 +1,8 @@
 import { describe, expect, it, vi } from 'vitest'
-import { Actor, silentLogger, type TsunagiNode } from '../../../src/index.ts'
+import { Actor, type TsunagiNode } from '../../../src/index.ts'
 import { type Log, range, startHosts } from '../../actors/hosts.ts'
 import { failure } from '../../erlang/kernel/rpc/failure.ts'
-import { clusterOf, roundTrip } from '../support.ts'
+import { clusterOf } from '../support.ts'
 
 /** Reports a node's conditions without the usual delay. Returns a function that lists their messages. */
 function watchConditions({ conditions }: TsunagiNode): () => string[] {
@@ -59,21 +59,5 @@ describe('a node reports', () => {
 
     const expected = ['log', 'Log'].map((name) => `calls to ${name}:where/0 find no provider`)
     expect(messages()).toEqual(expect.arrayContaining(expected))
-  })
-
-  it.each(['module', 'selector'])('a typo in the idempotent option of a %s proxy, once', async (kind) => {
-    const warn = vi.fn()
-    const [caller, provider] = (await clusterOf(2, { logger: { ...silentLogger, warn } })).nodes
-    provider.expose({ pricing: { quote() {}, list() {} } })
-
-    const idempotent = ['qoute', 'list', 'addedInTheNextDeploy']
-    for (const _ of range(2)) {
-      if (kind === 'module') await caller.proxy('pricing', { idempotent }).quote?.()
-      else await caller.proxy<Record<string, () => void>>({ nodes: provider.name }, 'pricing', { idempotent }).quote?.()
-    }
-    await roundTrip(caller)
-    expect(warn.mock.calls.map(([, message]) => message)).toEqual([
-      `idempotent: pricing has no method qoute on ${provider.name} (did you mean quote?)`,
-    ])
   })
 })

@@ -80,7 +80,6 @@ for (const kind of [POSTGRES, REDIS]) {
       const [a, b] = nodes.stores
       expect(a.status.server).toEqual({ address: server().url.replace('tsunagi@', ''), id: expect.any(String) })
       expect(b.status.server).toEqual(a.status.server)
-      expect(a.ownerOf('k')).toBe(b.ownerOf('k'))
     })
 
     it('shares its connections among the stores of a node, whatever their names', async () => {

@@ -65,9 +65,8 @@ describe("a node with keep: 'used'", () => {
     expect([reader.has('k'), reader.entry('k'), reader.peek('short')]).toEqual([true, undefined, 'x'])
     expect([...reader.keys()]).toEqual(['short', 'k', 'l'])
     expect([...reader.entries()].map(([key]) => key)).toEqual(['short'])
-    expect(reader.keyPage().keys.map(({ bytes }) => bytes)).toEqual(
-      cluster.loader.store.keyPage().keys.map(({ bytes }) => bytes),
-    )
+    const sizesOn = async (store: typeof reader) => (await store.findKeys()).keys.map(({ bytes }) => bytes)
+    expect(await sizesOn(reader)).toEqual(await sizesOn(cluster.loader.store))
     const { bytes, size } = cluster.loader.store.status
     expect(reader.status).toMatchObject({ bytes, size })
     expect(size).toBe(before.size + 3)

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import type { Singleton, Store, Tenure } from '../../../src/store/index.ts'
+import type { LockHandle, Singleton, Store } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { MemoryCluster } from '../memory-engine.ts'
 import { openStores } from '../stores.ts'
@@ -63,7 +63,7 @@ describe('a lock', () => {
   it('is held by one caller at a time, in FIFO order, with increasing fencing tokens', async () => {
     const [a] = stores
     let [last, running] = [0, 0]
-    const count = async ({ fence }: Tenure): Promise<void> => {
+    const count = async ({ fence }: LockHandle): Promise<void> => {
       expect(++running).toBe(1)
       expect(fence).toBeGreaterThan(last)
       last = fence
@@ -150,15 +150,15 @@ describe('a lock', () => {
 
   it('accepts any valid key as its name, and does not appear among the keys', async () => {
     const [a, b] = stores
-    const seenKeys = () => [[...b.keys()], b.status.size, b.keyPage().keys]
-    const before = seenKeys()
+    const seenKeys = async () => [[...b.keys()], b.status.size, (await b.findKeys()).keys]
+    const before = await seenKeys()
     const changes: string[] = []
     b.on('change', ({ key }) => changes.push(key))
     const names = ['x'.repeat(4096), '繋'.repeat(1365), '#a@b #', 'k']
     for (const name of names) {
       await a.lock(name, async () => {
         await expect(b.lock(name, () => 1, { timeout: 0 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
-        expect(seenKeys()).toEqual(before)
+        expect(await seenKeys()).toEqual(before)
       })
     }
     expect(changes).toEqual([])
@@ -245,10 +245,10 @@ describe('a singleton', () => {
       later: async () => () => ended.push('later'),
       disposable: () => ({ [Symbol.dispose]: () => void ended.push('disposable') }),
       asyncDisposable: () => ({ [Symbol.asyncDispose]: async () => void ended.push('asyncDisposable') }),
-      nothing: ({ signal }: Tenure) => {
+      nothing: ({ signal }: LockHandle) => {
         signal.addEventListener('abort', () => ended.push('nothing'))
       },
-      nothingLater: async ({ signal }: Tenure) => {
+      nothingLater: async ({ signal }: LockHandle) => {
         signal.addEventListener('abort', () => ended.push('nothingLater'))
       },
     }
@@ -271,7 +271,7 @@ describe('a singleton', () => {
   it('starts on another node if it fails, and logs why', async () => {
     const [a, b] = stores
     const stopped = vi.fn()
-    const fail = ({ signal }: Tenure): void => {
+    const fail = ({ signal }: LockHandle): void => {
       signal.addEventListener('abort', stopped)
       throw new Error('no database')
     }
@@ -282,27 +282,5 @@ describe('a singleton', () => {
     await seen(() => expect(other.isRunning).toBe(true))
     // The first node rejoins the queue.
     await seen(() => expect(b.roles).toMatchObject([{ node: 'b@127.0.0.1', waiting: 1 }]))
-  })
-})
-
-describe('the owner of a key', () => {
-  it('is the same on all nodes, and only the keys of a node that leaves move', async () => {
-    await using cluster = await Cluster.create()
-    const { nodes, stores } = await openStores(cluster, NAMES)
-    const keys = Array.from({ length: 3000 }, (_, i) => `session.${i}`)
-    const [before, ...others] = stores.map((store) => keys.map((key) => store.ownerOf(key)))
-    for (const other of others) expect(other).toEqual(before)
-    for (const { name } of nodes) {
-      const share = before?.filter((owner) => owner === name).length
-      expect(share).toBeGreaterThan(850)
-      expect(share).toBeLessThan(1150)
-    }
-    await nodes[1]?.close()
-    await seen(() => expect(stores[0].status.nodes).toHaveLength(2))
-    for (const [i, key] of keys.entries()) {
-      if (before?.[i] !== 'b@127.0.0.1') expect(stores[0].ownerOf(key)).toBe(before?.[i])
-    }
-    expect(stores[0].ownerOf(['session', '1'])).toBe(stores[0].ownerOf('session.1'))
-    expect(() => stores[0].ownerOf('')).toThrow('key')
   })
 })

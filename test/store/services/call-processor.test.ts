@@ -5,7 +5,7 @@ import type { Term } from '../../../src/erlang/term/index.ts'
 import { CREATED, HEAD } from '../../../src/store/engine/service-keys.ts'
 import { CallProcessor, type CallProcessorHost } from '../../../src/store/services/call-processor.ts'
 import type { DraftChanges } from '../../../src/store/services/draft.ts'
-import { noted, unchanged } from '../../../src/store/services/reply-wrappers.ts'
+import { unchanged, withReplayToken } from '../../../src/store/services/reply-wrappers.ts'
 import { ContextProbe } from '../../support/context-probe.ts'
 
 /** An instance that keeps its state in a map, and commits writes only when the test allows it. */
@@ -70,7 +70,7 @@ describe('the call processor', () => {
   })
 
   it('stores a replay token for a large reply, from which the next instance rebuilds the reply', () => {
-    const first = scene((processor) => noted(`long ${count(processor)}`, 'short'))
+    const first = scene((processor) => withReplayToken(`long ${count(processor)}`, 'short'))
     first.call(1)
     first.turn()
     first.store()
@@ -83,7 +83,7 @@ describe('the call processor', () => {
 
   it("rebuilds a reply outside the caller's async context", async () => {
     using probe = new ContextProbe()
-    const first = scene((processor) => noted(count(processor), 'token'))
+    const first = scene((processor) => withReplayToken(count(processor), 'token'))
     first.call(1)
     first.turn()
     first.store()

@@ -55,13 +55,13 @@ it.each(['peek', 'has', 'entry'] as const)('warns once that %s ignores `consiste
   ])
 })
 
-it('warns once about a number that cannot be a TTL', async () => {
+it('rejects a number that cannot be a TTL, and deletes nothing', async () => {
   await using cluster = await startCluster(1)
   const store = (cluster.nodes[0] as TsunagiNode).store()
   const keys = ['a', 'b']
   await store.putMany(keys.map((key) => [key, 1]))
 
-  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-  expect(await Promise.all(keys.map(store.delete as never, store))).toEqual([true, true])
-  expect(warn.mock.calls).toEqual([[expect.stringMatching(/got a number, which is ignored/), expect.anything()]])
+  for (const [index, key] of keys.entries())
+    await expect(async () => store.delete(key, index as never)).rejects.toThrow('got a number')
+  expect([await store.get('a'), await store.get('b')]).toEqual([1, 1])
 })

@@ -60,7 +60,7 @@ export function nats(options: NatsStoreOptions = {}): EngineFactory {
     checkBucketName(setup.bucket ?? context.name)
     return new NatsStoreEngine(context, setup)
   }
-  return { ...natsFactory(setup), capabilities, listsNodes: false, open }
+  return { ...natsFactory(setup), capabilities, open }
 }
 
 function checkReplicas(value: unknown, option: string): number {

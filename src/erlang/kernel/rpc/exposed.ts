@@ -1,6 +1,6 @@
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
 import { getOrAdd } from '../../../base/maps.ts'
-import { integer, rejectUnknownOptions, warnAboutUnknownOptions } from '../../../base/options.ts'
+import { integer, rejectUnknownOptions } from '../../../base/options.ts'
 import { ErlangError } from '../../process/exit-reason.ts'
 import type { Process } from '../../process/process.ts'
 import { atomName } from '../../term/atom.ts'
@@ -95,7 +95,7 @@ export class ExposedRegistry {
   expose(module: string, functions: ExposedFunctions, options: ExposeOptions = {}): Exposure {
     checkAtom(module, 'module')
     rejectUnknownOptions(options, ['terms', 'schemas'])
-    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
+    rejectUnknownOptions(options.terms, TERM_OPTIONS, 'terms.')
     if (typeof functions !== 'object' || functions === null) {
       throw new OptionError('functions', functions, 'an object of functions')
     }

@@ -1,6 +1,6 @@
 import { hasCode, OptionError, TsunagiError } from '../../../base/errors.ts'
 import { checkNodeName } from '../../../base/node-name.ts'
-import { duration, rejectUnknownOptions, warnAboutUnknownOptions } from '../../../base/options.ts'
+import { duration, rejectUnknownOptions } from '../../../base/options.ts'
 import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
 import { DFLAG } from '../../link/flags.ts'
 import type { Link } from '../../link/link.ts'
@@ -422,5 +422,5 @@ export function supportsSpawn(link: Link): boolean {
 
 function checkCallOptions(options: RpcOptions): void {
   rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
-  warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
+  rejectUnknownOptions(options.terms, TERM_OPTIONS, 'terms.')
 }

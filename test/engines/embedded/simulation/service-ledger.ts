@@ -1,7 +1,7 @@
 import type { LogEntry, VersionVector } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { Term } from '../../../../src/erlang/term/index.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
-import { noted } from '../../../../src/store/services/reply-wrappers.ts'
+import { withReplayToken } from '../../../../src/store/services/reply-wrappers.ts'
 import type { ServiceInstance } from '../../../../src/store/services/service.ts'
 import type { ServiceState } from '../../../../src/store/services/service-state.ts'
 
@@ -126,7 +126,7 @@ export class Ledger {
 
     if (action === 'remove') this.#removed.add(key)
     const count = put(state, key, action === 'remove' ? undefined : number)
-    if (action !== 'fail') return number % 2 === 0 ? count : noted(count, `${count}`)
+    if (action !== 'fail') return number % 2 === 0 ? count : withReplayToken(count, `${count}`)
     this.#failing.add(key)
     throw new Error('expected')
   }

@@ -370,13 +370,6 @@ describe('the NATS store engine', () => {
     await expect(store.put('k', 1, { timeout: Number.POSITIVE_INFINITY })).rejects.toMatchObject(error)
   })
 
-  it('does not support ownerOf, because it does not know the other nodes', async () => {
-    await using server = await fakeServer('2.12.0')
-    await using cluster = await Cluster.create()
-    const store = (await cluster.start('a')).store({ engine: nats({ servers: server.address }) })
-    expect(() => store.ownerOf('room.1')).toThrow(expect.objectContaining({ code: 'ERR_UNSUPPORTED' }))
-  })
-
   it.each(['@nats-io/transport-node', '@nats-io/jetstream', '@nats-io/kv'])(
     'reports that %s must be installed',
     async (lacking) => {
