@@ -37,7 +37,7 @@ jobs:
         with:
           path: |
             /var/cache/tsunagi-node
-            /var/cache/tsunagi-released*
+            /var/cache/tsunagi-released
           key: builds-${{ hashFiles('.ci/steps', 'scripts/released-setup.sh') }}
       - run: .ci/run
 

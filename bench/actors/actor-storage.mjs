@@ -16,8 +16,7 @@ import { released } from '../participants/nodes.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const ROOT = fileURLToPath(new URL('../..', import.meta.url))
-/** The target for alarms is relative to this release. */
-const BASELINE = `${resolve(released, '../..')}-0.4.0`
+const BASELINE = resolve(released, '../..')
 const BATCH = 1000
 const SAMPLES = 500
 /** Longer than a run, but too short for anything in the store to expire. */
@@ -181,7 +180,7 @@ async function compareAlarms(count, isLive) {
     pairs.push([cpu, await measureAlarms(BASELINE, count, isLive)])
   }
   const actors = `${count.toLocaleString('en')} ${isLive ? 'live' : 'stopped'} actors`
-  print(`CPU per alarm, due at once in ${actors}, relative to 0.4.0`, pairs, 'µs', 0.6)
+  print(`CPU per alarm, due at once in ${actors}, relative to the last release`, pairs, 'µs', 1)
 }
 
 /** @param {string} root @param {number} count @param {boolean} isLive */

@@ -9,7 +9,7 @@ function processTerm(term: string): string | null {
 /** Ranks guides first, then project pages. The API reference has hundreds of pages, which would crowd them out. */
 function boostDocument(url: string): number {
   if (url.includes('/api/')) return 0.01
-  return /\/(internals\/|reference\/(changelog|older-upgrades))/.test(url) ? 0.3 : 1
+  return /\/(internals\/|reference\/changelog)/.test(url) ? 0.3 : 1
 }
 
 export const miniSearch = { options: { processTerm }, searchOptions: { boostDocument } }

@@ -151,7 +151,6 @@ export const sidebar: Section[] = [
       { text: 'Elixir types', link: '/reference/elixir-types' },
       { text: 'Benchmarks', link: '/reference/benchmarks' },
       { text: 'Changelog', link: '/reference/changelog' },
-      { text: 'Upgrading from older versions', link: '/reference/older-upgrades' },
       { text: 'API reference', link: '/api/' },
     ],
   },

@@ -3,7 +3,6 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { build, type Rolldown } from 'vite'
-import { releasedDirectory } from '../released/build.ts'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import type { NodeConfig, Requests } from './fixtures/node.ts'
@@ -30,8 +29,6 @@ export interface ClusterOptions {
   readonly keep?: 'none'
   /** All nodes have one name, so they share only the server. */
   readonly hasNamesakes?: boolean
-  /** The hosts that run the last release. */
-  readonly released?: readonly number[]
 }
 
 interface RunningNode {
@@ -154,7 +151,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   #spawn(host: number): void {
-    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false, released } = this.#options
+    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false } = this.#options
     const id = `n${host}-${++this.#starts}`
     const embedded = {
       ...(hasDirectory && { directory: this.#path('disk', host) }),
@@ -165,7 +162,7 @@ export class Cluster implements AsyncDisposable {
       name: nameOf(host),
       peers: this.hosts.filter((peer) => peer !== host).map(nameOf),
       hasNamesakes,
-      build: released?.includes(host) ? releasedDirectory : resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
+      build: resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
       historyDirectory: this.#directory,
       seed: this.#seed + this.#starts,
       stores: this.server?.url ?? embedded,

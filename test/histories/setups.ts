@@ -33,8 +33,6 @@ const onCluster = (tool: 'redis-server' | 'valkey-server'): Setup => ({
   startServer: startRedisCluster(tool),
   faults: ['longPause', 'kill', ...SERVER_FAULTS, 'restartServer', ...SHARD_FAULTS],
 })
-/** 1.0.0 has no semaphores. */
-const besideRelease = { released: [1], workloads: onServer.workloads.filter((workload) => workload !== 'semaphore') }
 const namesakes = {
   ...linearizable,
   size: 2,
@@ -74,8 +72,6 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
   'namesakes-redis': { ...namesakes, startServer: startRedis },
   'pooled-postgres': { ...onPostgres, tool: 'pgbouncer', startServer: startPooledPostgres },
   'pooled-postgres-keep-none': { ...onPostgres, tool: 'pgbouncer', startServer: startPooledPostgres, keep: 'none' },
-  'released-postgres': { ...onPostgres, ...besideRelease },
-  'released-redis': { ...onServer, ...besideRelease, startServer: startRedis },
   'sharded-redis': onCluster('redis-server'),
   'sharded-redis-keep-none': { ...onCluster('redis-server'), keep: 'none' },
   'sharded-valkey': onCluster('valkey-server'),

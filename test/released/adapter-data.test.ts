@@ -7,7 +7,7 @@ import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 
-const VERSIONS = ['0.3.0', '0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0']
+const VERSIONS = ['0.3.0', '0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0', '1.1.0']
 
 /** Opening a directory writes to it, so each test works on a copy. */
 function copyFixture(version: string, name: string): Folder {

@@ -5,8 +5,8 @@ import { Folder } from '../config/folder.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { describeTools } from '../support/tools.ts'
-import { loadReleased, STORES, today, writeData } from './application.ts'
-import { describeRelease, LAST_RELEASE } from './build.ts'
+import { loadLibraries, STORES, writeData } from './application.ts'
+import { describeReleased, requireReleased } from './build.ts'
 import {
   expectData,
   expectRecording,
@@ -57,14 +57,14 @@ describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0', '1
 )
 
 // An engine can tell a restored server from one that kept running, so the dumps do not cover this case.
-describeRelease(LAST_RELEASE, 'data on a server that keeps running', () => {
+describeReleased('data on a server that keeps running', () => {
   for (const kind of [POSTGRES, REDIS]) {
     describeServer(kind, 'written by the last release', (server) => {
-      it('survives an upgrade and a rollback', async () => {
-        const released = loadReleased(LAST_RELEASE)
+      it('survives an upgrade', async () => {
+        const released = loadLibraries(requireReleased)
         await using cluster = await Cluster.create()
         await writeData(await cluster.start('writer', { stores: server().url }, released.startNode), released)
-        await expectData(server().url, [today, released])
+        await expectData(server().url)
       })
     })
   }

@@ -3,16 +3,10 @@ import * as bullmq from 'bullmq'
 import * as backend from '../../src/adapters/bullmq/index.ts'
 import * as sessions from '../../src/adapters/express-session.ts'
 import * as tsunagi from '../../src/index.ts'
-import { requireReleased } from './build.ts'
 
 const { Actor, StorageActor, startNode } = tsunagi
 export const today = { ...bullmq, ...backend, ...sessions, Actor, StorageActor, startNode }
 export type Libraries = typeof today
-
-/** Loads the given release, or else the one that `describeReleased` uses. */
-export function loadReleased(version?: string): Libraries {
-  return loadLibraries((id) => requireReleased(id, version))
-}
 
 export function loadLibraries(require: (id: string) => unknown): Libraries {
   const ids = ['bullmq', 'tsunagi/bullmq', 'tsunagi/express-session', 'tsunagi']

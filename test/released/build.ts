@@ -5,7 +5,7 @@ import { describe } from 'vitest'
 import { describeSkipped } from '../support/tools.ts'
 
 /** The last release. */
-export const LAST_RELEASE = '1.0.0'
+export const LAST_RELEASE = '1.1.0'
 
 /** Where `scripts/released-setup.sh` keeps the build of a release. */
 export function directoryOf(version: string): string {
@@ -33,7 +33,7 @@ export function describeRelease(version: string, title: string, body: (released:
   else describeSkipped(name, ['the released build'], () => body({} as Build))
 }
 
-/** Like {@link describeRelease}, for a cluster with nodes of the last release. */
+/** Like {@link describeRelease}, for the last release. */
 export function describeReleased(title: string, body: (released: Build) => void): void {
   describeRelease(LAST_RELEASE, title, body)
 }

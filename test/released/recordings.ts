@@ -8,8 +8,7 @@ import * as tsunagi from '../../src/index.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { RedisServer } from '../support/redis-server.ts'
-import { type Libraries, openApplication, today, VALUES, WAIT } from './application.ts'
-import type { Build } from './build.ts'
+import { openApplication, today, VALUES, WAIT } from './application.ts'
 import { hostChats, LINES, MEMBER } from './chat.ts'
 import { hostOrders, PARCEL } from './orders.ts'
 
@@ -35,18 +34,18 @@ export async function restoreRedis(version: string, file = 'dump.rdb'): Promise<
 }
 
 /** Checks everything that a version's recording contains, apart from its semaphore. */
-export async function expectRecording(version: string, stores: string, libraries = today, build: Build = tsunagi) {
-  await expectData(stores, [libraries, libraries])
-  if (version !== '0.4.0') await expectChats(stores, build)
-  if (version >= '0.6.0') await expectTasks(stores, build)
+export async function expectRecording(version: string, stores: string): Promise<void> {
+  await expectData(stores)
+  if (version !== '0.4.0') await expectChats(stores)
+  if (version >= '0.6.0') await expectTasks(stores)
 }
 
-/** Checks what `writeData` wrote, and changes it. Each build runs after the previous one has stopped. */
-export async function expectData(stores: string, builds: readonly Libraries[]): Promise<void> {
-  for (const [round, build] of builds.entries()) {
+/** Checks what `writeData` wrote, and changes it. A second node then checks those changes. */
+export async function expectData(stores: string): Promise<void> {
+  for (const round of [0, 1]) {
     await using cluster = await Cluster.create()
-    const node = await cluster.start('reader', { stores }, build.startNode)
-    await using app = await openApplication(node, build)
+    const node = await cluster.start('reader', { stores })
+    await using app = await openApplication(node, today)
     const { store, room } = app
 
     const values: Record<string, unknown> = {}
@@ -74,9 +73,9 @@ export async function expectData(stores: string, builds: readonly Libraries[]): 
 }
 
 /** Checks what `writeChats` wrote, and adds to it. */
-async function expectChats(stores: string, build: Build): Promise<void> {
+async function expectChats(stores: string): Promise<void> {
   await using cluster = await Cluster.create()
-  const chat = await hostChats(await cluster.start('reader', { stores }, build.startNode), build)
+  const chat = await hostChats(await cluster.start('reader', { stores }), tsunagi)
 
   await chat('lobby').say('bye')
   expect(await chat('lobby').read()).toEqual({ lines: [...LINES, 'bye'], members: [MEMBER] })
@@ -84,14 +83,10 @@ async function expectChats(stores: string, build: Build): Promise<void> {
 }
 
 /** Checks that the tasks from `writeOrders` run when they are due, without a call to their actor. */
-async function expectTasks(stores: string, build: Build): Promise<void> {
+async function expectTasks(stores: string): Promise<void> {
   await using cluster = await Cluster.create()
   const runs: Record<string, unknown> = {}
-  await hostOrders(
-    await cluster.start('reader', { stores }, build.startNode),
-    build,
-    (task, payload) => (runs[task] = payload),
-  )
+  await hostOrders(await cluster.start('reader', { stores }), tsunagi, (task, payload) => (runs[task] = payload))
 
   await expect.poll(() => runs, WAIT).toEqual({ bill: 1250, ship: PARCEL, notify: 'ada@example.com' })
 }

@@ -33,12 +33,22 @@ const many = Array.from({ length: 400 }, (_, i) => [
   `#{i => ${i + 100},s => ${i % 50 === 0 ? '<<>>' : `<<"${'x'.repeat(i % 50)}">>`}}`,
 ])
 
-const stores = ['0.1.0', '0.2.0', '0.3.0', '0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0'].flatMap(
-  (version) => [
-    { version, folder: 'store-open', title: 'without members', options: {} },
-    { version, folder: 'store-members', title: 'with members', options: { members: [keeper] } },
-  ],
-)
+const stores = [
+  '0.1.0',
+  '0.2.0',
+  '0.3.0',
+  '0.4.0',
+  '0.5.0',
+  '0.6.0',
+  '0.7.0',
+  '0.8.0',
+  '0.9.0',
+  '1.0.0',
+  '1.1.0',
+].flatMap((version) => [
+  { version, folder: 'store-open', title: 'without members', options: {} },
+  { version, folder: 'store-members', title: 'with members', options: { members: [keeper] } },
+])
 
 describe.each(stores)('the disk of a store of version $version $title', ({ version, folder, options }) => {
   it('opens with all its data, accepts writes, and reopens', async () => {

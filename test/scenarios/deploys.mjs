@@ -2,9 +2,9 @@
 import { Orchestrator, Pm2 } from './process-managers.mjs'
 
 /** Replaces one process at a time: starts a new process, then stops the oldest. */
-async function rollOut(orchestrator, { build } = {}) {
+async function rollOut(orchestrator) {
   for (const old of [...orchestrator.inService]) {
-    await orchestrator.start(1, build)
+    await orchestrator.start(1)
     await orchestrator.stop([old])
   }
 }
@@ -61,24 +61,13 @@ const combinations = Object.fromEntries(
 /** Shows why the manual recommends a directory with pm2: the data survives only if there is one. */
 const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2) => pm2.reloadBroken() }
 
-/** year/ upgrades every setup with little data. These runs do so at full size, and start each new process first. */
-const upgrade = { processes: 2, Manager: Orchestrator, hasProbe: true, from: 'released', deploy: rollOut }
-
-const upgradeAndRollBack = {
-  ...upgrade,
-  timeoutMs: 480_000, // Twice the default, for two rollouts.
-  async deploy(orchestrator, { ledger, old }) {
-    await rollOut(orchestrator)
-    await ledger.progress()
-    await rollOut(orchestrator, { build: old })
-  },
-}
+/** year/ moves a few actors on every setup. These runs do so at full size, and start each new process first. */
+const withActors = { processes: 2, Manager: Orchestrator, hasProbe: true, hasActors: true, deploy: rollOut }
 
 export const deploys = {
   ...combinations,
-  'deploy/upgrade+probe': upgrade,
-  'deploy/upgrade+actors': { ...upgradeAndRollBack, hasActors: true },
-  'deploy/upgrade+actors+postgres': { ...upgradeAndRollBack, hasActors: true, hasPostgres: true },
+  'deploy/actors': withActors,
+  'deploy/actors+postgres': { ...withActors, hasPostgres: true },
   'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
   'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
 }

@@ -11,9 +11,6 @@ async function open(shop, options = () => ({})) {
   for (let n = 1; n <= 3; n++) await shop.start(options(n))
 }
 
-/** Starts three processes of the last release. */
-const openOld = (shop) => open(shop, () => ({ build: shop.old }))
-
 /** Replaces processes one at a time. */
 async function deploy(shop, servers) {
   for (const old of servers) {
@@ -242,8 +239,8 @@ export const failures = {
     if (right.code !== 0) shop.notice('corrected start failed', right.text)
   },
 
-  async 'busy-upgrade'(shop, startUsers) {
-    await openOld(shop)
+  async 'busy-deploy'(shop, startUsers) {
+    await open(shop)
     await startUsers()
     const [loader, ...others] = shop.up
     await Promise.all([shop.disturb(loader, block), deploy(shop, others)])

@@ -56,7 +56,8 @@ export class Orchestrator {
    * @param machine another machine: its `env`, and the command `within` which programs run there. With `isContainer`,
    *   the program is process 1 of its own PID namespace
    */
-  async launch(build = this.#options.build, machine = {}) {
+  async launch(machine = {}) {
+    const { build } = this.#options
     const { hasProbe, log, program = 'app.mjs' } = this.#options
     const env = { ...this.#options.env, ...machine.env }
     const port = await freePort()
@@ -75,10 +76,10 @@ export class Orchestrator {
   }
 
   /** Starts `count` processes, each of which receives traffic as soon as it can. */
-  async start(count, build, machine) {
+  async start(count, machine) {
     await Promise.all(
       Array.from({ length: count }, async () => {
-        const instance = await this.launch(build, machine)
+        const instance = await this.launch(machine)
         this.inService.push(instance)
       }),
     )

@@ -6,8 +6,8 @@ import { Ledger } from './ledger.mjs'
 import { openScenario, settings } from './scenario.mjs'
 
 const scenario = deploys[settings.name]
-const { Manager, deploy, expectsLoss, from, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = scenario
-const { build, old, size, env, jobLog, log, logFile, finish } = await openScenario({ timeoutMs: scenario.timeoutMs })
+const { Manager, deploy, expectsLoss, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = scenario
+const { build, size, env, jobLog, log, logFile, finish } = await openScenario()
 
 if (hasDirectory) env.DATA_DIR = join(env.HOME, 'data')
 if (hasActors) env.ACTORS = 'true'
@@ -21,12 +21,12 @@ const ledger = new Ledger({
   actors: hasActors ? Math.ceil(size.sessions / 10) : 0,
 })
 
-await manager.start(processes, from === 'released' ? old : build)
+await manager.start(processes)
 log('seeding')
 await ledger.start()
 
 log('deploying')
-await deploy(manager, { ledger, old })
+await deploy(manager, { ledger })
 await ledger.progress()
 
 // Anything that the deploy left only in memory is lost by a full restart.

@@ -8,8 +8,8 @@ import { Shop } from './servers.mjs'
 import { SideEffects } from './side-effects.mjs'
 import { Users } from './users.mjs'
 
-const { name, build, old, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
-const shop = new Shop({ build, old, env, log })
+const { name, build, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
+const shop = new Shop({ build, env, log })
 const ledger = new Ledger({
   targets: () => shop.up.map(({ url }) => url),
   size,

@@ -38,7 +38,6 @@ Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
   --repeat N     runs of each scenario (default: 1)
   --at-once N    concurrent runs (default: 1)
   --shard I/N    only every Nth run, starting with the Ith
-  --old PACKAGE  the build to upgrade from (default: the last release)
 
 Scenarios:
   ${names.join('\n  ')}`)
@@ -47,7 +46,7 @@ Scenarios:
 
 function parseCommandLine() {
   const counts = ['sessions', 'jobs', 'repeat', 'at-once']
-  const options = Object.fromEntries([...counts, 'old', 'shard'].map((option) => [option, { type: 'string' }]))
+  const options = Object.fromEntries([...counts, 'shard'].map((option) => [option, { type: 'string' }]))
   const { positionals, values } = parseArgs({ allowPositionals: true, options })
 
   const [path, ...patterns] = positionals
@@ -73,7 +72,6 @@ function parseCommandLine() {
   })
   return {
     path,
-    oldPath: values.old,
     selected: [...new Set(selected)],
     sizeOf(name) {
       const fallback = name in cells ? CELL_SIZE : FULL_SIZE
@@ -91,19 +89,15 @@ try {
 } catch (error) {
   exitWithUsage(error.message)
 }
-const released = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'
-const { path, oldPath = existsSync(released) ? released : undefined, selected, sizeOf, repeat, atOnce } = commandLine
+const { path, selected, sizeOf, repeat, atOnce } = commandLine
 
-const isUpgrade = (name) => name.includes('upgrade')
 const isCut = (name) => name.startsWith('cut-link/')
 installDependencies()
 const build = install(path)
-const old = oldPath !== undefined && selected.some(isUpgrade) ? install(oldPath) : undefined
 
 /** Returns what a scenario needs and this machine lacks, if anything. */
 function missingFor(name) {
   const has = (...tools) => process.getuid() === 0 && tools.every((tool) => spawnSync('which', [tool]).status === 0)
-  if (isUpgrade(name) && old === undefined) return 'scripts/released-setup.sh, or --old PACKAGE'
   if (name.startsWith('deploy/production') && !existsSync('/usr/lib/postgresql')) return 'scripts/services-setup.sh'
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (isCut(name) && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
@@ -127,7 +121,7 @@ async function run(name, title, lane) {
   const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
   const size = sizeOf(name)
-  const child = spawn(command, [...args, JSON.stringify({ name, title, build, old, size, logFile })], {
+  const child = spawn(command, [...args, JSON.stringify({ name, title, build, size, logFile })], {
     env: { ...process.env, SCENARIO_PORT: String(Number(process.env.SCENARIO_PORT ?? 28_000) + PORTS_PER_LANE * lane) },
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
   })

@@ -88,10 +88,8 @@ export class Shop {
   clockJumps = 0
   #notices = []
 
-  /** @param old the folder with another build, for an upgrade */
-  constructor({ build, old, env, log }) {
+  constructor({ build, env, log }) {
     this.build = build
-    this.old = old
     this.env = env
     this.log = log
   }
@@ -144,12 +142,12 @@ export class Shop {
   }
 
   /** Starts a process, and restarts it if it exits during startup. Resolves once it receives traffic. */
-  async start({ build = this.build, env = {}, host = '127.0.0.1', within = [] } = {}) {
-    let server = await this.#launch(build, env, host, within)
+  async start({ env = {}, host = '127.0.0.1', within = [] } = {}) {
+    let server = await this.#launch(env, host, within)
     const isUp = await until(async () => {
       if (!server.isRunning) {
         server.isTouched = true
-        server = await this.#launch(build, env, host, within)
+        server = await this.#launch(env, host, within)
       }
       return this.#admit(server)
     })
@@ -159,10 +157,10 @@ export class Shop {
     server.child.kill('SIGKILL')
   }
 
-  async #launch(build, env, host, within) {
+  async #launch(env, host, within) {
     const PORT = String(await freePort())
-    const child = launch([...within, process.execPath, '--import', trouble, join(build, 'shop.mjs')], {
-      cwd: build,
+    const child = launch([...within, process.execPath, '--import', trouble, join(this.build, 'shop.mjs')], {
+      cwd: this.build,
       env: { ...this.env, ...env, HOST: host, PORT },
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     })

@@ -1,5 +1,5 @@
 // The state that the scenarios must not lose (sessions, jobs, a service and actors), and the HTTP API through which ledger.mjs
-// changes and audits it. Uses only the API of the last release, so that upgrade scenarios can run it on both builds.
+// changes and audits it.
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'

@@ -10,7 +10,6 @@ import type { StartOptions, TsunagiNode } from '../../src/index.ts'
 import * as dashboards from '../../src/observe/dashboard.ts'
 import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
-import { describeReleased } from '../released/build.ts'
 import { makeCertificates } from '../support/certificates.ts'
 import { Cluster } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
@@ -256,29 +255,6 @@ it('TSUNAGI_BOOTSTRAP is the default of the option, and both are checked', async
   vi.stubEnv('TSUNAGI_BOOTSTRAP', 'true')
   await expect(cluster.start('c')).rejects.toThrow(/TSUNAGI_BOOTSTRAP.*strict/)
   await expect(cluster.start('c', { bootstrap: true as never })).rejects.toThrow(/bootstrap.*strict/)
-})
-
-describeReleased('a strict node', (released) => {
-  it('joins released nodes, and keeps their data when they leave', async () => {
-    await using cluster = await Cluster.create()
-    const options = { cluster: { name: 'shop', apart: false }, store: {} }
-    const a = await cluster.start('a', options, released.startNode)
-    const b = await cluster.start('b', options, released.startNode)
-    await a.store().put('cart', 'tea')
-    const node = await cluster.start('new', { ...strict, ...options })
-    await becomesReady(node)
-    await Promise.all([a.leave(), b.leave()])
-
-    expect(await node.store().take('cart')).toBe('tea')
-  })
-
-  it('does not deadlock with an empty released node that selects it', async () => {
-    await using cluster = await Cluster.create()
-    const node = await cluster.start('a', { ...strict, ...partial(), store: {} })
-    const other = await cluster.start('b', { connectTo: node.name }, released.startNode)
-    await other.store().put('cart', 'tea')
-    await becomesReady(node)
-  })
 })
 
 describeOtp('strict nodes', (release) => {

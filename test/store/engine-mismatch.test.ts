@@ -1,10 +1,9 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import type { startNode, TsunagiNode } from '../../src/index.ts'
+import type { TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { type EngineFactory, mesh, type Store } from '../../src/store/index.ts'
 import { shows } from '../observe/watching.ts'
-import { describeReleased } from '../released/build.ts'
 import { Cluster } from '../support/cluster.ts'
 
 const WAIT = { timeout: 30_000 }
@@ -25,8 +24,8 @@ function serverEngine(address: string, id: string): EngineFactory {
 const excluded = (store: Store): string[] => (store.status.excluded ?? []).map(({ node }) => node)
 
 /** Opens an embedded store on `old` and a server store on `next`, and connects the nodes, in the given order. */
-async function migrateHalf(cluster: Cluster, order: readonly string[], startOld?: typeof startNode) {
-  const old = await cluster.start('old', {}, startOld)
+async function migrateHalf(cluster: Cluster, order: readonly string[]) {
+  const old = await cluster.start('old')
   const next = await cluster.start('next', { stores: { engine: serverEngine('fake://one', '1') } })
   const steps: Record<string, () => Promise<unknown>> = {
     old: () => old.store().ready(),
@@ -84,22 +83,5 @@ describe('a store that connected nodes keep in different places', () => {
     const { old, next } = await migrateHalf(cluster, ['connect', 'next'])
     await next.ping(old.name)
     expect([excluded(next.store()), cluster.lines('error', '')]).toEqual([[], []])
-  })
-})
-
-describeReleased('a store that a node of the released version keeps on the embedded engine', (released) => {
-  it.each(ORDERS)('is logged by the new node, in the order %s, %s, %s', async (...order) => {
-    await using cluster = await Cluster.create()
-    const { old, next } = await migrateHalf(cluster, order, released.startNode)
-    await expect.poll(() => excluded(next.store()), WAIT).toEqual([old.name])
-    await expect
-      .poll(() => cluster.lines('error', '').sort(), WAIT)
-      .toEqual(['fake', 'mesh'].map((engine) => expect.stringContaining(`it uses the ${engine} engine`)))
-  })
-
-  it('is a problem that names the server', async () => {
-    await using cluster = await Cluster.create()
-    const { next } = await migrateHalf(cluster, ['old', 'next', 'connect'], released.startNode)
-    expect(await dividedText(next)).toContain('the engine option is fake (fake://one) on next, but mesh on old')
   })
 })

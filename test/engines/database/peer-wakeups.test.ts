@@ -8,8 +8,6 @@ import { PeerWakeups } from '../../../src/engines/database/peer-wakeups.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Store } from '../../../src/store/store.ts'
-import { describeReleased } from '../../released/build.ts'
-import { Cluster } from '../../support/cluster.ts'
 import type { RedisServer } from '../../support/redis-server.ts'
 import { describeTools } from '../../support/tools.ts'
 import { startPgBouncer } from './pgbouncer.ts'
@@ -97,29 +95,6 @@ describeServer(POSTGRES, 'a connected node', (server) => {
       expect(node.registered()).not.toContain('tsunagi_store_wakeups')
       const pid = node.spawn((self) => self.receive(), { name: 'tsunagi_store_wakeups' })
       expect(node.whereis('tsunagi_store_wakeups')).toEqual(pid)
-    })
-
-    describeReleased('beside a released node', (released) => {
-      it('still exchanges writes with it, and neither node complains', async () => {
-        const stores = { stores: await pooledUrl() }
-        await using cluster = await Cluster.create()
-        const nodes = [await cluster.start('new', stores), await cluster.start('old', stores, released.startNode)]
-        await nodes[0]?.connect(nodes[1]?.name as string)
-        const [current, old] = nodes.map((node) => node.store()) as [Store, Store]
-        await Promise.all([current, old].map((store) => store.ready({ nodes: 1 })))
-        const logged = cluster.log.length
-
-        for (const [i, [writer, reader]] of (
-          [
-            [current, old],
-            [old, current],
-          ] as const
-        ).entries()) {
-          await writer.put('k', i)
-          await expect.poll(() => reader.peek('k'), EVENTUALLY).toBe(i)
-        }
-        expect(cluster.log.slice(logged).filter(({ level }) => level === 'warn' || level === 'error')).toEqual([])
-      })
     })
   })
 

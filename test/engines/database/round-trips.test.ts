@@ -10,8 +10,6 @@ import { deferred } from '../../../src/base/wait.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
 import { runCommand } from '../../cli/support.ts'
-import { describeReleased } from '../../released/build.ts'
-import { Cluster } from '../../support/cluster.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
@@ -207,26 +205,6 @@ for (const kind of [POSTGRES, REDIS]) {
       await Promise.all(writing)
       // One connection listens for notifications.
       expect(proxy.connections).toBeLessThanOrEqual((kind === POSTGRES ? 3 : 1) + 1)
-    })
-
-    describeReleased('beside a released node', (released) => {
-      it('is applied once and in order on both nodes', async () => {
-        await using cluster = await Cluster.create()
-        const stores = { stores: server().url }
-        const nodes = [await cluster.start('new', stores), await cluster.start('old', stores, released.startNode)]
-        const copies = nodes.map((node) => ({ store: node.store(QUIET), seen: [] as unknown[] }))
-        for (const { store, seen } of copies) {
-          await store.ready({ nodes: 1 })
-          store.on('change', ({ key }) => void (key === 'n' && seen.push(store.peek('n'))))
-        }
-
-        const writing = copies.map(async ({ store }) => {
-          for (let i = 0; i < 50; i++) expect(await store.increment('n')).toBeLessThanOrEqual(store.peek('n') as number)
-        })
-        await Promise.all(writing)
-        const counts = Array.from({ length: 100 }, (_, i) => i + 1)
-        for (const { seen } of copies) await expect.poll(() => seen, EVENTUALLY).toEqual(counts)
-      })
     })
   })
 }

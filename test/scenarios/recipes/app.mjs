@@ -87,11 +87,6 @@ async function open() {
 }
 
 const commands = {
-  async join() {
-    await open()
-    await node.hostActors({ Tally })
-  },
-
   async start(round, hasWitness) {
     const began = performance.now()
     await open()

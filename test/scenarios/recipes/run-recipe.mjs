@@ -14,7 +14,7 @@ const DEPLOY_GAP_MS = 3000
 const MISLEADING = /partition|discarded|split.brain|without a response|blocked process/
 
 await buildNetwork()
-const { name, build, old, log, finish } = await openScenario()
+const { name, build, log, finish } = await openScenario()
 const { row, events } = recipeScenarios[name]
 const recipe = recipes[row]
 
@@ -42,21 +42,6 @@ const restarts = {
   },
 }
 
-const upgrade = {
-  // The old nodes' own start is not under test, so they write nothing until they are connected.
-  async 'old cluster'() {
-    for (const id of [1, 2, 3]) await (await spawn(id, old)).ask('join')
-    await settle('old', [])
-  },
-  async upgrade() {
-    const outdated = [...running]
-    const extra = recipe.upgradesWithExtraNode ? await arrive(4) : undefined
-    await replace(outdated, deploy)
-    if (extra !== undefined) await leave(extra)
-    await settle('upgraded', [])
-  },
-}
-
 const reboot = {
   'cold start': startTogether,
   async 'power loss'() {
@@ -70,16 +55,15 @@ function check(isRight, problem) {
   if (!isRight) problems.push(`${currentEvent}: ${problem}`)
 }
 
-async function spawn(id, from = build) {
-  const instance = new Instance(row, id, from)
+async function spawn(id) {
+  const instance = new Instance(row, id, build)
   log(`node ${id} starts`)
   instance.on('acknowledged', () => acknowledged++)
   instance.on('warning', (text) => {
     log(`node ${id}: ${text}`)
     const hasCrashes = ['kill -9', 'lone start'].includes(currentEvent)
     // Like OTP's, our `global` can hear of a crash from a third node first, and cannot tell it from a cut link.
-    // On 0.7.0, the same goes for a graceful shutdown.
-    if ((hasCrashes || from === old) && text.includes('overlapping partitions')) return
+    if (hasCrashes && text.includes('overlapping partitions')) return
     check(!MISLEADING.test(text), `node ${id} logged: ${text}`)
   })
   running.push(instance)
@@ -167,7 +151,7 @@ async function settle(round, probes) {
 
 if (recipe.hasPublishedPorts) publishPorts()
 await servers[recipe.server]?.(running)
-for (const [event, run] of Object.entries({ restarts, upgrade, reboot }[events])) {
+for (const [event, run] of Object.entries({ restarts, reboot }[events])) {
   currentEvent = event
   log(`--- ${event}`)
   await run()

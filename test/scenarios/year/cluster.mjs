@@ -18,7 +18,6 @@ export class Cluster extends Orchestrator {
   /** The running database, with `stop` and `start`. */
   database
   /** How many warnings the processes have logged about SQL functions that their role cannot install. */
-  schemaWarnings = 0
   #options
 
   constructor({ setup, build, env: baseEnv, hasValues, log }) {
@@ -35,7 +34,6 @@ export class Cluster extends Orchestrator {
       ...(setup.hasMembers && { MEMBERS: HOSTS.slice(0, setup.nodes).map(nameOf).join() }),
     }
     const logOutput = (line) => {
-      if (line.includes('can use only the SQL functions')) this.schemaWarnings++
       log(line)
     }
     super({ build, env, hasProbe: true, log: logOutput })
@@ -54,23 +52,23 @@ export class Cluster extends Orchestrator {
   }
 
   /** Starts the setup for the first time. The first node gets a head start, and so every role, unless it needs a quorum. */
-  async open(build) {
+  async open() {
     if (this.setup.isIsolated) isolateHosts()
     this.database = await servers[this.setup.server]?.()
     if (this.setup.hasLimitedRole) {
       await this.#administer('-c', `create role ${this.#role} login; revoke create on schema public from public`)
-      await this.installSchema(build)
+      await this.installSchema()
     }
-    if (this.setup.hasMembers) return this.startOn(this.machines, build)
+    if (this.setup.hasMembers) return this.startOn(this.machines)
 
-    await this.startOn(this.machines.slice(0, 1), build)
-    await this.startOn(this.machines.slice(1), build)
+    await this.startOn(this.machines.slice(0, 1))
+    await this.startOn(this.machines.slice(1))
   }
 
-  /** Has an administrator run the output of a build's `tsunagi store schema`. */
-  async installSchema(build = this.#options.build) {
+  /** Has an administrator run the output of `tsunagi store schema`. */
+  async installSchema() {
     const file = join(this.#options.env.HOME, 'schema.sql')
-    writeFileSync(file, await this.tsunagi(['store', 'schema', '--schema', 'tsunagi', '--role', this.#role], { build }))
+    writeFileSync(file, await this.tsunagi(['store', 'schema', '--schema', 'tsunagi', '--role', this.#role]))
     await this.#administer('-f', file)
   }
 
@@ -82,8 +80,8 @@ export class Cluster extends Orchestrator {
     return this.run(['psql', '-X', '-v', 'ON_ERROR_STOP=1', ...args, DATABASE_URL])
   }
 
-  async startOn(machines, build) {
-    await Promise.all(machines.map((machine) => this.start(1, build, machine)))
+  async startOn(machines) {
+    await Promise.all(machines.map((machine) => this.start(1, machine)))
   }
 
   /** The processes, starting with the loader of the most stores. On a database, which has no loader, the oldest comes first. */
@@ -117,8 +115,11 @@ export class Cluster extends Orchestrator {
     })
   }
 
-  tsunagi(args, { build = this.#options.build, ...options } = {}) {
-    return this.run([process.execPath, join(build, 'node_modules/tsunagi/dist/cli/main.js'), ...args], options)
+  tsunagi(args, options = {}) {
+    return this.run(
+      [process.execPath, join(this.#options.build, 'node_modules/tsunagi/dist/cli/main.js'), ...args],
+      options,
+    )
   }
 
   /** The problems that `tsunagi status` lists. */

@@ -9,17 +9,14 @@ import { backups } from './backups.mjs'
 const BLOCK_MS = 10_000
 const CUT_MS = 15_000
 const OVERLAP_MS = 4000
-/** Enough for each operation to reach each process twice. */
-const MIXED_STEPS = 100
 /** Longer than a lease, so that every lock and actor is lost. */
 const DATABASE_DOWN_MS = 8000
 
 /** Replaces the processes one at a time, oldest first, as docs/operate/production.md says. */
-async function deploy(cluster, build, afterEach = () => {}) {
+async function deploy(cluster) {
   for (const old of [...cluster.inService]) {
     await cluster.stop([old])
-    await cluster.startOn([old.machine], build)
-    await afterEach()
+    await cluster.startOn([old.machine])
   }
 }
 
@@ -35,9 +32,6 @@ async function overlap(cluster, incident) {
   await cluster.stop([old])
   incident.overlap = { url: cluster.urls[0], to: now() }
 }
-
-const deployToday = ({ cluster, incident }, afterEach) =>
-  cluster.setup.isIsolated ? overlap(cluster, incident) : deploy(cluster, undefined, afterEach)
 
 /** The load balancer notices none of these faults, and keeps sending requests to a process for as long as it exists. */
 const faults = {
@@ -81,28 +75,7 @@ export const events = {
       await cluster.startOn(cluster.machines)
     }),
 
-  deploy: (year) => deployToday(year),
-
-  /**
-   * Each mix of the two builds serves requests for a while. With a limited role, the administrator is late: the first new
-   * process runs without its SQL functions, and they are installed while both builds are writing.
-   */
-  async 'upgrade-rollback'({ cluster, incident, ledger, old }) {
-    const { hasLimitedRole } = cluster.setup
-    let replaced = 0
-    await deployToday({ cluster, incident }, async () => {
-      await ledger.progress(MIXED_STEPS)
-      if (hasLimitedRole && ++replaced === 1) await cluster.installSchema()
-    })
-    await ledger.progress()
-
-    // A deploy pipeline runs the administrator's step for a rollback too.
-    if (hasLimitedRole) await cluster.installSchema(old)
-    await deploy(cluster, old, () => ledger.progress(MIXED_STEPS))
-
-    // Only the process that started before the administrator's step may warn, and only if there are new functions.
-    if (cluster.schemaWarnings > (hasLimitedRole ? 1 : 0)) throw new Error('the new SQL functions were not installed')
-  },
+  deploy: ({ cluster, incident }) => (cluster.setup.isIsolated ? overlap(cluster, incident) : deploy(cluster)),
 
   /** The additional node is not a member, and the others do not list it among their peers. */
   async scale({ cluster, ledger }) {

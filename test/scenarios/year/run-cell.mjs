@@ -16,13 +16,13 @@ const SESSIONS_PER_ACTOR = 100
 const STATUS_TIMEOUT_MS = 30_000
 
 await buildNetwork()
-const { name, build, old, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
+const { name, build, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
 const { setup, event, outcome } = cells[name]
 
-const isUpgrade = event === 'upgrade-rollback'
+const hasValues = event === 'deploy'
 
 const incident = {}
-const cluster = new Cluster({ setup, build, env, hasValues: isUpgrade, log })
+const cluster = new Cluster({ setup, build, env, hasValues, log })
 const ledger = new Ledger({
   targets: () => cluster.urls,
   size,
@@ -30,7 +30,7 @@ const ledger = new Ledger({
   log,
   actors: Math.ceil(size.sessions / SESSIONS_PER_ACTOR),
   hasCoordination: true,
-  hasValues: isUpgrade,
+  hasValues,
   ratePerSecond: RATE_PER_SECOND,
   taskWindowMs: TASK_WINDOW_MS,
   excuse: (what, steps) => [...outcome.excuse(what, steps, incident), ...excuseDisruption(what, steps, incident)],
@@ -72,12 +72,12 @@ function logSteps() {
 }
 process.once('exit', logSteps)
 
-await cluster.open(isUpgrade ? old : build)
+await cluster.open()
 log('seeding')
 await ledger.start()
 
 log(`${event} begins`)
-await events[event]({ cluster, ledger, incident, disrupt, old, log })
+await events[event]({ cluster, ledger, incident, disrupt, log })
 log(`${event} is over`)
 await ledger.progress(100)
 

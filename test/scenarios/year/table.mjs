@@ -27,8 +27,8 @@ const setups = {
   isolated: { ...onPostgres, hasContainers: true, isIsolated: true, nodes: 1 },
 }
 
-/** Further ways to use PostgreSQL, which only go through an upgrade. It must cost nothing. */
-const upgradeSetups = {
+/** Further ways to use PostgreSQL, which only go through a deploy. It must cost nothing. */
+const deploySetups = {
   pooler: { ...onPostgres, server: 'pooler', url: POOLER_URL },
   'limited-role': { ...onPostgres, url: LIMITED_URL, hasLimitedRole: true },
 }
@@ -38,7 +38,6 @@ const losses = {
   //                   memory-2      memory-3      directory     members       postgres      redis         containers    isolated
   'cold-start':       [EVERYTHING,   EVERYTHING,   NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'deploy':           [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      OVERLAP],
-  'upgrade-rollback': [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      OVERLAP],
   'scale':            [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
   'kill-loader':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'kill-other':       [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
@@ -55,8 +54,8 @@ export const cells = Object.fromEntries([
   ...Object.entries(setups).flatMap(([name, setup], column) =>
     Object.entries(losses).map(([event, row]) => [`year/${name}/${event}`, { setup, event, outcome: row[column] }]),
   ),
-  ...Object.entries(upgradeSetups).map(([name, setup]) => [
-    `year/${name}/upgrade-rollback`,
-    { setup, event: 'upgrade-rollback', outcome: NOTHING },
+  ...Object.entries(deploySetups).map(([name, setup]) => [
+    `year/${name}/deploy`,
+    { setup, event: 'deploy', outcome: NOTHING },
   ]),
 ])

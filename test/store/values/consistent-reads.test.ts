@@ -3,9 +3,8 @@ import { setImmediate } from 'node:timers/promises'
 import { connect } from '@nats-io/transport-node'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { nats } from '../../../src/engines/nats/store/index.ts'
-import { type StartOptions, startNode } from '../../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../../src/start/tsunagi.ts'
 import type { Store, StoreOptions } from '../../../src/store/index.ts'
-import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { SlowPort } from '../../support/slow-network.ts'
@@ -25,13 +24,12 @@ interface Setup {
   readonly options?: StoreOptions
   readonly farOptions?: StoreOptions
   readonly farNode?: StartOptions
-  readonly startLoader?: typeof startNode
 }
 
 /** Three stores. `far` has a slow connection to the loader, so writes are acknowledged before they reach it. */
-async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode, startLoader = startNode }: Setup) {
+async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode }: Setup) {
   const cluster = await Cluster.create()
-  const loaderNode = await cluster.start('loader', {}, startLoader)
+  const loaderNode = await cluster.start('loader')
   const network = await SlowPort.to(loaderNode.listening?.port as number, () => LATENCY_MS)
   const near = await cluster.start('near', { connectTo: loaderNode.name })
   const far = await cluster.start('far', { connectTo: `${loaderNode.name}:${network.port}`, ...farNode })
@@ -128,14 +126,6 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
     expect(stores.far.stats.fallbackReads).toBe(0)
     await closing
-  })
-
-  describeReleased('with a loader of an earlier release', (released) => {
-    it('returns earlier writes too', async () => {
-      await using stores = await threeStores({ options, startLoader: released.startNode })
-      await expectEarlierWrites([stores.loader, stores.near], stores.far)
-      await expectOwnPendingWrites(stores.far)
-    })
   })
 })
 

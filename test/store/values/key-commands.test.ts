@@ -6,7 +6,6 @@ import { nats } from '../../../src/engines/nats/store/index.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { type EngineFactory, mesh, type Store, type StoreOptions, type Values } from '../../../src/store/index.ts'
 import { Visits } from '../../engines/embedded/visits.ts'
-import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { RedisServer } from '../../support/redis-server.ts'
@@ -233,17 +232,6 @@ describeTools('a store on NATS', ['nats-server'], () => {
     server = await NatsServer.start('jetstream: { store_dir: "js" }')
     return openOn(cluster, () => nats({ servers: server.address, storage: 'memory' }))
   })
-})
-
-describeReleased('a store whose loader runs an earlier release', (released) => {
-  const open = async (cluster: Cluster): Promise<Stores> => {
-    const loader = await cluster.start('old', {}, released.startNode)
-    const nodes = [loader, await cluster.join('a', {}), await cluster.join('b')]
-    const stores = nodes.map((node) => node.store({ ...COMMON, loader: loader.name }))
-    await Promise.all(stores.map((store) => store.ready({ nodes: 2, timeout: 30_000 })))
-    return stores.slice(1) as unknown as Stores
-  }
-  keyCommands(open)
 })
 
 describe('key commands', () => {

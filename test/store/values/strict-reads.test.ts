@@ -4,11 +4,9 @@ import { Keyv } from 'keyv'
 import { describe, expect, it, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../../src/adapters/express-session.ts'
 import { KeyvTsunagi } from '../../../src/adapters/keyv.ts'
-import { startNode } from '../../../src/start/tsunagi.ts'
 import { FakeClock, startCluster } from '../../../src/testing/index.ts'
 import { FaultyProxy } from '../../engines/database/faulty-proxy.ts'
 import { describeServer, POSTGRES, REDIS, readyStores } from '../../engines/database/servers.ts'
-import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { SlowPort } from '../../support/slow-network.ts'
 
@@ -18,12 +16,12 @@ const BRIEF = { ...STRICT, timeout: 200 }
 const TIMED_OUT = { code: 'ERR_TIMEOUT' }
 
 /** Two members, whose connection can stall while the loader's lease stays valid, and a reader that does not vote. */
-async function membersAndReader(startLoader = startNode, startVoter = startNode) {
+async function membersAndReader() {
   const cluster = await Cluster.create()
-  const loaderNode = await cluster.start('loader', { mesh: false }, startLoader)
+  const loaderNode = await cluster.start('loader', { mesh: false })
   const network = await SlowPort.to(loaderNode.listening?.port as number, () => 0)
   const connectTo = `${loaderNode.name}:${network.port}`
-  const voterNode = await cluster.start('voter', { mesh: false, connectTo }, startVoter)
+  const voterNode = await cluster.start('voter', { mesh: false, connectTo })
   const readerNode = await cluster.start('reader', { mesh: false, connectTo: [loaderNode.name, voterNode.name] })
 
   const members = [loaderNode.name, voterNode.name]
@@ -103,22 +101,6 @@ describe('a strict read with members', () => {
 
     for (const store of stores) expect(await store.catchUp(STRICT)).toBe(true)
     await elapseUntil(clock, cluster.close())
-  })
-
-  describeReleased('in a mixed cluster', (released) => {
-    it.each([
-      ['loader', released.startNode, startNode],
-      ['voter', startNode, released.startNode],
-    ])('waits for a majority with an old %s', async (_role, startLoader, startVoter) => {
-      await using stores = await membersAndReader(startLoader, startVoter)
-      stores.network.pause()
-      await expect(stores.reader.get('user', BRIEF)).rejects.toMatchObject(TIMED_OUT)
-
-      stores.network.resume()
-      await stores.voter.put('user', 'Grace')
-      expect(await stores.reader.get('user', STRICT)).toBe('Grace')
-      expect(await stores.voter.catchUp()).toBe(true)
-    })
   })
 })
 

@@ -7,7 +7,6 @@ import type { LogEntry, Outcome } from '../../../../src/engines/embedded/replica
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/embedded/replication/log/table.ts'
 import type { DataSources } from '../../../../src/engines/embedded/replication/open/leadership-guard.ts'
-import type { OpenOptions } from '../../../../src/engines/embedded/replication/open/open-follower.ts'
 import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
 
 /** Breaks a simulated cluster, to test that the checks notice it. */
@@ -39,8 +38,6 @@ export interface SimulationOptions {
   readonly latency?: number
   /** The maximum time until a node notices a closed connection. Defaults to 100. */
   readonly notice?: number
-  /** Makes the replicas of nodes that run an earlier version, in a store without members. Undefined for all others. */
-  readonly released?: (options: OpenOptions, saved: Saved | undefined) => Replica | undefined
   /** Where a replica without members looks for data before it leads. Default: nowhere. */
   readonly sources?: ((name: string) => DataSources) | undefined
   /** The limits of the store. Default: none. */

@@ -2,10 +2,9 @@
 // schedule, and throws if a client sees what a store, a role, a service, a queue or an actor must not do.
 
 import type { Clock, Timer } from '../../../../src/base/clock.ts'
-import type { ReplicaAction, ReplicaOptions, Saved } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { ReplicaAction, ReplicaOptions } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { OpenOptions } from '../../../../src/engines/embedded/replication/open/open-follower.ts'
 import { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
@@ -124,13 +123,14 @@ export class StoreSimulation {
       if (saved !== undefined) replica.restore(saved)
       return replica
     }
-    const openReplica = (open: OpenOptions, found: Saved | undefined): Replica =>
-      this.options.released?.(open, found) ?? restored(new OpenReplica(open))
     const replica =
       members === undefined
-        ? openReplica(
-            { ...options, openedAt: 1000 + this.random.below(1000), sources: this.options.sources?.(name) },
-            saved,
+        ? restored(
+            new OpenReplica({
+              ...options,
+              openedAt: 1000 + this.random.below(1000),
+              sources: this.options.sources?.(name),
+            }),
           )
         : restored(new VoterReplica({ ...options, members }))
     replica.actions = []
