@@ -6,7 +6,7 @@ import { requireOptional } from '../base/optional-package.ts'
 import { rejectPositionalTtl } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import { type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
-import { remainingMs } from './expiry.ts'
+import { lifetime, remainingMs } from './expiry.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
 import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
@@ -260,8 +260,9 @@ function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, grac
 
 async function write(sessions: Store, key: string, next: EncodedSession, expected?: Version): Promise<void> {
   const { text, lifetimeMs, graceMs } = next
-  if (lifetimeMs > 0) await sessions.put(key, text, { expected, ttl: lifetimeMs + graceMs })
-  else await sessions.delete(key, { expected })
+  const condition = expected && { expected }
+  if (lifetimeMs > 0) await sessions.put(key, text, { ...condition, ...lifetime(lifetimeMs + graceMs) })
+  else await sessions.delete(key, condition)
 }
 
 /** Writes a session. Returns false if another request has saved or destroyed it since `entry` was read. */

@@ -1,9 +1,10 @@
 import { EventEmitter } from 'node:events'
+import { TsunagiError } from '../base/errors.ts'
 import { checkPackage } from '../base/optional-package.ts'
-import { rejectPositionalTtl } from '../base/options.ts'
+import { MIN_TIMESTAMP_MS, rejectPositionalTtl } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, Values } from '../store/index.ts'
-import { toApplicationTime } from './expiry.ts'
+import { lifetime, toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
 import { openStore } from './open-store.ts'
 import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
@@ -22,12 +23,6 @@ interface KeyvEntry {
 
 /** Term options that make values round-trip unchanged, regardless of the node's options. */
 const JSON_TERMS = { binaries: 'string', maps: 'object', floats: 'number', keys: 'strings' } as const
-
-/**
- * Keyv 6 passes a timestamp, and other callers pass a duration. Values at or above this threshold (the year 2001, or 31
- * years) are treated as timestamps.
- */
-const MIN_TIMESTAMP_MS = 1e12
 
 /** The separator that Keyv 6 puts between a namespace and a key when several Keyv instances share the adapter. */
 const SEPARATOR = '::'
@@ -129,13 +124,14 @@ export class KeyvTsunagi extends EventEmitter {
     return this.#attempt('write', false, () =>
       this.#withKey('write', key, async (values, storedKey) => {
         const time = milliseconds(expiry, 'ttl')
+        // Keyv 6 passes a timestamp, and other callers pass a duration.
         const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyv6Count > 0 || !this.#isKeyv5)
         const ttl = isTimestamp ? time - Date.now() : time
 
         // Keyv passes a string unless serialization is disabled.
         const written = typeof value === 'string' || value === undefined ? value : JSON.parse(JSON.stringify(value))
         if (written === undefined || (ttl !== undefined && ttl <= 0)) await values.delete(storedKey)
-        else await values.put(storedKey, written, { ttl })
+        else await values.put(storedKey, written, ttl === undefined ? {} : lifetime(ttl))
         return true
       }),
     )
@@ -162,16 +158,8 @@ export class KeyvTsunagi extends EventEmitter {
   async clear(): Promise<void> {
     const namespace = this.#defaultNamespace
     await this.#attempt('write', 0, async () => {
-      const { node, store } = await this.#open()
-
-      if (this.#keyv5Namespaces.size > 1) {
-        const names = [...this.#keyv5Namespaces].join(', ')
-        node.logger.warn(
-          { namespaces: names },
-          `keyv: clear() empties ${names}, because these caches share one KeyvTsunagi. Use one adapter per cache`,
-        )
-      }
-
+      this.#rejectIfShared('clear()')
+      const { store } = await this.#open()
       await this.#access.beforeScan(store)
       return await this.#inNamespace(store, namespace).clear()
     })
@@ -183,6 +171,7 @@ export class KeyvTsunagi extends EventEmitter {
     const name = isPrefix ? namespace : this.#defaultNamespace
 
     const values = await this.#attempt('getMany', undefined, async () => {
+      this.#rejectIfShared('iterator()')
       const { store } = await this.#open()
       await this.#access.beforeScan(store)
       return this.#inNamespace(store, name)
@@ -200,6 +189,16 @@ export class KeyvTsunagi extends EventEmitter {
 
   /** Does nothing: the store belongs to the node, and closes with it. */
   async disconnect(): Promise<void> {}
+
+  /** Keyv 5 instances overwrite each other's `namespace` on the adapter, so it cannot tell which of them is calling. */
+  #rejectIfShared(method: string): void {
+    if (this.#keyv5Namespaces.size <= 1) return
+    const problem = `${method} cannot tell the caches ${[...this.#keyv5Namespaces].join(', ')} apart`
+    throw new TsunagiError(
+      'ERR_UNSUPPORTED',
+      `${problem}, because they share one KeyvTsunagi. Give each its own adapter`,
+    )
+  }
 
   get #isKeyv5(): boolean {
     return this.#keyv5Namespaces.size > 0

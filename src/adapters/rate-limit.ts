@@ -2,7 +2,7 @@ import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Counter, Store, StoreOptions, Values } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
-import { toApplicationTime } from './expiry.ts'
+import { lifetime, toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
 
 checkPackage('express-rate-limit', 'tsunagi/rate-limit')
@@ -51,7 +51,7 @@ export class TsunagiRateLimitStore {
   }
 
   async increment(client: string): Promise<RateLimitHits> {
-    const options = { ttl: this.#windowMs, withExpiry: true } as const
+    const options = { ...lifetime(this.#windowMs), withExpiry: true } as const
     return toHits(await this.#withCounter(client, (hits, key) => hits.increment(key, 1, options)))
   }
 
@@ -72,9 +72,9 @@ export class TsunagiRateLimitStore {
     try {
       await this.#withCounter(client, async (hits, key) => {
         if (!(await hits.getEntry(key))?.value) return
-        const remaining = await hits.increment(key, -1, { ttl: this.#windowMs })
+        const remaining = await hits.increment(key, -1, lifetime(this.#windowMs))
         // A concurrent request already decremented the counter to zero, so undo this decrement.
-        if (remaining < 0) await hits.increment(key, 1, { ttl: this.#windowMs })
+        if (remaining < 0) await hits.increment(key, 1, lifetime(this.#windowMs))
       })
     } catch (err) {
       opened.node.logger.warn({ err, client }, 'rate limit: failed to decrement the hit count')
@@ -86,10 +86,7 @@ export class TsunagiRateLimitStore {
   }
 
   async resetAll(): Promise<void> {
-    const hits = this.#hits((await this.#counters.open()).store)
-    // Catch up first, or counters that have not been replicated to this node yet would survive.
-    await hits.catchUp()
-    await hits.clear()
+    await this.#hits((await this.#counters.open()).store).clear()
   }
 
   #hits(store: Store): Values {

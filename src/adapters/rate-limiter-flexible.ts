@@ -5,7 +5,7 @@ import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
-import { remainingMs } from './expiry.ts'
+import { lifetime, remainingMs } from './expiry.ts'
 import { numeric, storeKey } from './input.ts'
 
 const require = createRequire(import.meta.url)
@@ -64,12 +64,12 @@ export class RateLimiterTsunagi extends RateLimiterStore {
     const ttl = duration > 0 ? duration : NO_EXPIRY_TTL_MS
     if (!isSet) {
       const { value, expiresAt } = await this.#counters.use((store) =>
-        store.increment(key, points, { ttl, withExpiry: true }),
+        store.increment(key, points, { ...lifetime(ttl), withExpiry: true }),
       )
       return [value, timeToExpiry(expiresAt, ttl)]
     }
 
-    await this.#counters.use((store) => store.put(key, points, { ttl }))
+    await this.#counters.use((store) => store.put(key, points, lifetime(ttl)))
     return [points, timeToExpiry(undefined, ttl)]
   }
 

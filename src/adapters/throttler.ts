@@ -2,7 +2,7 @@ import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
-import { remainingMs } from './expiry.ts'
+import { lifetime, remainingMs } from './expiry.ts'
 import { milliseconds, numeric, storeKey, text } from './input.ts'
 
 checkPackage('@nestjs/throttler', 'tsunagi/throttler')
@@ -63,14 +63,14 @@ export class TsunagiThrottlerStorage {
     const { value, expiresAt = 0 } =
       stored !== undefined && stored.value >= BLOCKED_OFFSET
         ? stored
-        : await this.#counters.use((store) => store.increment(key, 1, { ttl: windowMs, withExpiry: true }))
+        : await this.#counters.use((store) => store.increment(key, 1, { ...lifetime(windowMs), withExpiry: true }))
 
     let counter = value
     let leftMs = remainingMs(expiresAt)
     if (counter < BLOCKED_OFFSET && counter > maxHits) {
       counter += BLOCKED_OFFSET
       leftMs = blockMs || leftMs
-      await this.#counters.use((store) => store.put(key, counter, { ttl: leftMs }))
+      await this.#counters.use((store) => store.put(key, counter, lifetime(leftMs)))
     }
 
     const isBlocked = counter >= BLOCKED_OFFSET

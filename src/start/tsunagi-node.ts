@@ -7,7 +7,7 @@ import type { ActorsReport } from '../actors/host/report.ts'
 import { NodeActors } from '../actors/node-actors.ts'
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { instance, oneOf, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { instance, oneOf, plainObject, rejectArgument, rejectUnknownOptions } from '../base/options.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import {
@@ -39,7 +39,6 @@ import { checkObservable, type Observable, ReportService } from '../observe/repo
 import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import { PubSubs } from '../pubsub/pubsubs.ts'
-import { warnOfIgnoredOptions } from '../store/ignored-options.ts'
 import { type ServiceClient, serviceClient, type TypedServiceClient } from '../store/services/service-client.ts'
 import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
@@ -350,7 +349,7 @@ export class TsunagiNode extends LocalNode {
   /** Returns a client whose requests and replies have the given types. */
   service<Request extends Sendable, Reply>(name: string): TypedServiceClient<Request, Reply>
   service(name: string, ignored?: unknown): ServiceClient {
-    warnOfIgnoredOptions('node.service()', ignored)
+    rejectArgument(ignored, 'node.service()', 'Pass `timeout` and `signal` to each call()')
     return serviceClient(this, name)
   }
 

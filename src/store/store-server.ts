@@ -362,12 +362,13 @@ function invalidOption(message: string): TsunagiError {
 
 /** Parses `#{ttl => 1000}` or `[{ttl, 1000}]`. `put` rejects unknown options. */
 function putOptions(given: Term): PutOptions {
-  const { durability, expected, ...rest } = Object.fromEntries(parseOptionPairs(given))
+  const options = Object.fromEntries(parseOptionPairs(given))
+  const { durability, expected, ...rest } = options
   return {
     ...rest,
     ...(rest.ttl === atom('keep') ? { ttl: 'keep' } : {}),
     ...(durability === undefined ? {} : { durability: (atomName(durability) ?? durability) as Durability }),
-    ...(expected === undefined ? {} : { expected: parseExpected(expected) }),
+    ...('expected' in options && { expected: parseExpected(expected) }),
   } as PutOptions
 }
 

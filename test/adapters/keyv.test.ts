@@ -163,15 +163,20 @@ it('lets Keyv 5 throw errors if throwOnErrors is set', async () => {
   expect(errors).toMatchObject(new Array(6).fill(closed))
 })
 
-it('warns when a Keyv 5 instance clears another cache that shares its adapter', async () => {
+it('refuses to clear or list a Keyv 5 cache that shares its adapter with another', async () => {
   await using cluster = await Cluster.create()
   const store = new KeyvTsunagi(await cluster.start('a'))
   const [users, orders] = ['users', 'orders'].map((namespace) => new Keyv5({ store, namespace })) as [Keyv5, Keyv5]
   await users.set('1', 'Ada')
   await orders.set('1', 'tea')
   expect([await users.get('1'), await orders.get('1')]).toEqual(['Ada', 'tea'])
+
+  const errors: unknown[] = []
+  users.on('error', (error) => errors.push(error))
   await users.clear()
-  expect(cluster.lines('warn', 'clear() empties users, orders')).toHaveLength(1)
+  for await (const entry of users.iterator?.(undefined) ?? []) expect.unreachable(String(entry))
+  expect(errors).toMatchObject(new Array(2).fill({ message: expect.stringContaining('its own adapter') }))
+  expect([await users.get('1'), await orders.get('1')]).toEqual(['Ada', 'tea'])
 })
 
 it('delays the first read until initial discovery has completed', async () => {

@@ -39,12 +39,10 @@ describe('the values of a store', () => {
     expect(await store.getMany(['k', 'other'])).toEqual([1, undefined])
   })
 
-  it('can be keyed by a string, an atom, or a list of strings and atoms', async () => {
+  it('can be keyed by a string or an atom', async () => {
     await using scene = await open()
     const { store } = scene
     await store.put('a.b', 1)
-    expect(store.peek(['a', 'b'])).toBe(1)
-    expect(store.peek(['a', atom('b')])).toBe(1)
     await store.put(atom('hello'), 2)
     expect(store.peek('hello')).toBe(2)
     expect([...store.keys()]).toEqual(['a.b', 'hello'])
@@ -333,7 +331,7 @@ describe('get with a computation', () => {
   it('recomputes an expired value', async () => {
     await using scene = await open()
     const { store } = scene
-    await store.put('k', 1, { ttl: 0 })
+    await store.put('k', 1, { ttl: Number.MIN_VALUE })
     expect([store.peek('k'), store.has('k'), store.entry('k'), [...store.keys()]]).toEqual([
       undefined,
       false,

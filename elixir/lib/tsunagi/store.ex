@@ -36,8 +36,8 @@ defmodule Tsunagi.Store do
   @typedoc "The result of `namespace/2`."
   @opaque namespace :: {:namespace, {atom, node}, [String.t()]}
 
-  @typedoc "A string, an atom, or a list of these that is joined with dots. `[:a, \"b\"]` and `\"a.b\"` are the same key."
-  @type key :: String.t() | atom | [String.t() | atom]
+  @typedoc "A string or an atom. `:a` and `\"a\"` are the same key."
+  @type key :: String.t() | atom
 
   @typedoc "Identifies one write to a key. Pass it as the `:expected` option of `put/4`."
   @type version :: String.t()

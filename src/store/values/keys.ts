@@ -1,17 +1,13 @@
 import { types } from 'node:util'
 import { describe, OptionError } from '../../base/errors.ts'
 import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
-import { type Atom, isAtom, type Term } from '../../erlang/term/index.ts'
-import { isList } from '../../erlang/term/term.ts'
+import { type Atom, isAtom } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import { keyWithin, SEPARATOR } from '../engine/namespace-keys.ts'
 import type { StoreCore } from './store-core.ts'
 
-/**
- * A key: a string, an atom, or a list of these. The parts of a list are joined with dots. `'hello'`, `atom('hello')`
- * and `['hello']` are the same key, and so are `'a.b'` and `['a', 'b']`. Clustorage has the same rule.
- */
-export type Key = string | Atom | readonly (string | Atom)[]
+/** A key: a string or an atom. `'hello'` and `atom('hello')` are the same key. */
+export type Key = string | Atom
 
 /** The maximum key length in UTF-8 bytes, including the namespace prefix. */
 export const MAX_KEY_BYTES = 4096
@@ -23,7 +19,7 @@ export const MAX_KEY_BYTES = 4096
  * @throws OptionError for an invalid key
  */
 export function keyText(prefix: string, key: Key): string {
-  const text = typeof key === 'string' ? key : joinKeyParts(key)
+  const text = typeof key === 'string' ? key : isAtom(key) ? key.name : ''
   if (text === '' || text.includes(SEPARATOR) || !text.isWellFormed()) throw invalidKey(key)
   const fullKey = prefix === '' ? text : prefix + text
   // Counting bytes is slow, and only long keys need it.
@@ -101,24 +97,8 @@ function resolveKeyFilter(filter: KeyFilter): string {
   return prefix
 }
 
-function joinKeyParts(key: Exclude<Key, string>): string {
-  if (isAtom(key)) return key.name
-  if (!isList(key as Term) || key.length === 0) throw invalidKey(key)
-  const parts = key.map((part: unknown) => (isAtom(part) ? part.name : part))
-  const invalidAt = parts.findIndex((part) => typeof part !== 'string' || part === '')
-  if (invalidAt !== -1) throw invalidKeyPart(key, parts[invalidAt], invalidAt)
-  return parts.join('.')
-}
-
-const VALID_KEY = 'a non-empty string without U+0000, an atom, or a list of these'
-
 function invalidKey(key: unknown): OptionError {
-  return new OptionError('key', key, VALID_KEY)
-}
-
-function invalidKeyPart(key: unknown, part: unknown, index: number): OptionError {
-  const isNumber = typeof part === 'number' || typeof part === 'bigint'
-  const found = `${isNumber ? 'the number ' : ''}${describe(part)} at index ${index}`
-  const fix = isNumber ? '. Convert it with String()' : ''
-  return new OptionError('key', key, '', `key: expected ${VALID_KEY}, got a list with ${found}${fix}`)
+  if (!Array.isArray(key)) return new OptionError('key', key, 'a non-empty string without U+0000, or an atom')
+  const fix = "Join its parts, as in parts.join('.'), or use a namespace. For several keys, use getMany or deleteMany"
+  return new OptionError('key', key, '', `key: expected a string or an atom, got a list. ${fix}`)
 }

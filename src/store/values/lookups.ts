@@ -1,4 +1,4 @@
-import { fn, rejectPositionalTtl } from '../../base/options.ts'
+import { rejectPositionalTtl } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
@@ -60,8 +60,7 @@ export class Lookups {
     this.#core.counts.misses++
     if (compute === undefined) return undefined
 
-    fn(compute, 'compute')
-    checkComputeOptions(options)
+    checkComputeOptions(this.#core, options)
     const entry = await this.#computations.value(key, key.slice(this.#prefix.length), compute, options)
     return entry.missingBytes === undefined ? entry.value : this.#fetch(key, compute, options)
   }
@@ -74,8 +73,7 @@ export class Lookups {
 
     counts.stale++
     if (compute === undefined) return
-    fn(compute, 'compute')
-    checkComputeOptions(options)
+    checkComputeOptions(this.#core, options)
     this.#computations.refresh(key, key.slice(this.#prefix.length), compute, entry, options)
   }
 }

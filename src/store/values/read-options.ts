@@ -1,6 +1,8 @@
 import { OptionError } from '../../base/errors.ts'
-import { duration, warnOnce } from '../../base/options.ts'
+import { duration, rejectArgument } from '../../base/options.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** Options of `store.get`, `store.getMany`, `store.getEntry` and `store.catchUp`. */
@@ -25,11 +27,26 @@ export function checkReadOptions({ consistent, timeout }: ReadOptions): boolean 
   throw new OptionError('consistent', level, "true, false or 'strict'")
 }
 
-/** Warns once if a synchronous read is asked to be consistent. Other arguments, such as an index from `map`, are fine. */
-export function warnIfConsistent(given: unknown, method: string, alternative: string): void {
-  if (!(given as ReadOptions | null)?.consistent) return
-  const advice = `use ${alternative}(), or await catchUp() first`
-  warnOnce(`store.${method}() reads this node's copy, and ignores the \`consistent\` option: ${advice}`)
+/**
+ * Rejects options or a default value for a synchronous read. An index and its array are fine, so that
+ * `keys.map(store.peek, store)` works.
+ *
+ * @param alternative the method's asynchronous counterpart
+ */
+export function rejectLocalReadArgument(given: unknown, list: unknown, method: string, alternative: string): void {
+  if (typeof given === 'number' && Array.isArray(list)) return
+  const fix = isPlainObject(given)
+    ? `It reads this node's copy: use ${alternative}(), or await catchUp() first`
+    : `For a default value, write ${method}(key) ?? fallback`
+  rejectArgument(given, `store.${method}()`, fix)
+}
+
+/** Rejects a second argument of `get` that is neither a function nor options. A hit would never look at it. */
+export function rejectGetArgument(given: unknown): void {
+  const fix = isPromiseLike(given)
+    ? 'Pass a function, as in get(key, () => load())'
+    : 'Pass a function or options. For a default value, write (await store.get(key)) ?? fallback'
+  rejectArgument(given, 'store.get()', fix)
 }
 
 /** Catches up before a consistent read, and returns the options for the rest of the call. */

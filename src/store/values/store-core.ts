@@ -142,6 +142,8 @@ export class StoreCore {
     evicted: 0,
     fallbackReads: 0,
   }
+  /** For each running `clear`, the keys that this node has put since it was called. */
+  readonly clears = new Set<Set<string>>()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
   readonly #onConsistentRead: (isCurrent: boolean) => void

@@ -2,21 +2,28 @@
 // resolves exactly two microtasks after the engine's promise. One more `await` on any path would let later writes
 // overtake it, which `write-order.test.ts` detects.
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnce } from '../../base/options.ts'
-import { isPromiseLike } from '../../base/promise-like.ts'
+import { boolean, duration, fn, instance, integer, rejectArgument, rejectUnknownOptions } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { safeSum } from '../engine/increment.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
-import { clear, countChanged } from './clear.ts'
+import { clear, countChanged, spareFromClears } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { rejectExpiredVersion, submitKeepingExpiry } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
-import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions, warnIfConsistent } from './read-options.ts'
+import {
+  catchUpForRead,
+  checkReadOptions,
+  READ_OPTIONS,
+  type ReadOptions,
+  rejectGetArgument,
+  rejectLocalReadArgument,
+} from './read-options.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
@@ -28,7 +35,9 @@ import {
   type DeleteOptions,
   type ExpireOptions,
   type IncrementOptions,
+  NO_OPTIONS,
   type PutOptions,
+  rejectUndefinedCondition,
   resolveEphemeral,
   resolveLifetime,
   resolveSubmitOptions,
@@ -40,10 +49,6 @@ import {
 
 const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
 const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
-
-const IGNORED_PROMISE =
-  'store.get() or store.getMany() was given a promise instead of a function, so its result is neither stored nor ' +
-  'returned. Pass a function, as in get(key, () => load())'
 
 /**
  * The values of a store, or of one of its namespaces.
@@ -77,15 +82,15 @@ export class Values {
    *   reads
    */
   peek<T extends Sendable = Term>(key: Key): T | undefined
-  peek<T extends Sendable = Term>(key: Key, ignored?: unknown): T | undefined {
-    if (ignored !== undefined) warnIfConsistent(ignored, 'peek', 'get')
+  peek<T extends Sendable = Term>(key: Key, ignored?: unknown, list?: unknown): T | undefined {
+    if (ignored !== undefined) rejectLocalReadArgument(ignored, list, 'peek', 'get')
     return this.#readLocally(key, 'peek', 'get')?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
   has(key: Key): boolean
-  has(key: Key, ignored?: unknown): boolean {
-    if (ignored !== undefined) warnIfConsistent(ignored, 'has', 'getEntry')
+  has(key: Key, ignored?: unknown, list?: unknown): boolean {
+    if (ignored !== undefined) rejectLocalReadArgument(ignored, list, 'has', 'getEntry')
     return this.#readLocally(key, 'has', 'getEntry') !== undefined
   }
 
@@ -96,8 +101,8 @@ export class Values {
    * @throws OptionError for an invalid key
    */
   entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined
-  entry<T extends Sendable = Term>(key: Key, ignored?: unknown): StoreEntry<T> | undefined {
-    if (ignored !== undefined) warnIfConsistent(ignored, 'entry', 'getEntry')
+  entry<T extends Sendable = Term>(key: Key, ignored?: unknown, list?: unknown): StoreEntry<T> | undefined {
+    if (ignored !== undefined) rejectLocalReadArgument(ignored, list, 'entry', 'getEntry')
     const entry = this.#readLocally(key, 'entry', 'getEntry')
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
   }
@@ -190,16 +195,15 @@ export class Values {
   get<T extends Sendable>(
     key: Key,
     compute?: Compute<T> | ReadOptions,
-    options: ComputeOptions & ReadOptions = {},
+    options: ComputeOptions & ReadOptions = NO_OPTIONS,
   ): Promise<T | undefined> {
     try {
-      if (isReadOptions(compute)) {
-        if (isPromiseLike(compute)) warnOnce(IGNORED_PROMISE, 'TSUNAGI_IGNORED_PROMISE')
+      if (typeof compute !== 'function' && compute !== undefined) {
+        if (!isPlainObject(compute)) rejectGetArgument(compute)
+        if (options !== NO_OPTIONS) rejectArgument(options, 'store.get()', 'Pass all options in one object')
         rejectUnknownOptions(compute, READ_OPTIONS)
         return this.get(key, undefined as never, compute)
       }
-      // A hit never looks at `compute`, so this mistake would silently read the local copy.
-      if ((compute as unknown) === 'strict') throw new OptionError('options', compute, "{ consistent: 'strict' }")
       if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
 
       return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
@@ -238,6 +242,7 @@ export class Values {
   async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
     rejectUnknownOptions(options, PUT_OPTIONS)
     const { expected, ephemeral } = options
+    rejectUndefinedCondition(options, 'expected', "Write `entry?.version ?? 'absent'`")
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
     const submitOptions = resolveSubmitOptions(this.#core, options)
@@ -267,7 +272,7 @@ export class Values {
    * Writes and deletes several values atomically. An engine without the `atomicBatch` capability applies the changes
    * one at a time. Throws the same errors as {@link Values.put}.
    *
-   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys. Deletions apply last
+   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys. No key may be in both
    * @example
    * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
    */
@@ -288,7 +293,7 @@ export class Values {
       return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
     })
     const deletions = this.#deletions(changes.delete ?? [])
-    warnAboutOverlap(puts, deletions)
+    rejectOverlap(puts, deletions)
     const writes = [...puts, ...deletions]
     if (writes.length === 0) return undefined
 
@@ -321,7 +326,7 @@ export class Values {
       exists = entry !== undefined
       return exists && ttl > 0 ? KEEP_VALUE : deleteKey
     }
-    await this.#modify(key, change, { ...options, ttl: Math.max(0, ttl) })
+    await this.#modify(key, change, ttl > 0 ? { ...options, ttl } : options)
     return exists
   }
 
@@ -347,8 +352,10 @@ export class Values {
 
   /** Deletes a value and returns whether it existed. Throws the same errors as {@link Values.put}. */
   async delete(key: Key, options: DeleteOptions = {}): Promise<boolean> {
+    if (typeof options === 'string') rejectArgument(options, 'store.delete()', 'For several keys, use deleteMany()')
     rejectUnknownOptions(options, ['expected', ...WRITE_OPTIONS])
     const { expected } = options
+    rejectUndefinedCondition(options, 'expected', 'Delete only if there is an entry')
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     rejectExpiredVersion(this.#core, write)
@@ -367,8 +374,8 @@ export class Values {
   }
 
   /**
-   * Deletes every value, except for values in nested namespaces. Values that are written
-   * concurrently are kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
+   * Deletes every value, except for values in nested namespaces. A key that another node writes meanwhile is deleted
+   * too, but a value that this node puts after the call is kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
    * {@link Values.put}.
    *
    * @returns how many values were deleted
@@ -494,6 +501,7 @@ export class Values {
 
   #submit(command: Command, options: SubmitOptions | undefined): Promise<Applied> {
     this.#updates.flushIncrements(command)
+    if (this.#core.clears.size > 0) spareFromClears(this.#core, command)
     return this.#core.submit(command, options)
   }
 
@@ -570,15 +578,12 @@ function checkList<T>(given: Iterable<T>, option: string): Iterable<T> {
   throw new OptionError(option, given, `a list of ${option}`)
 }
 
-function warnAboutOverlap(puts: readonly Put[], deletions: readonly Delete[]): void {
+function rejectOverlap(puts: readonly Put[], deletions: readonly Delete[]): void {
   if (deletions.length === 0) return
   const written = new Set(puts.map(({ key }) => key))
   if (!deletions.some(({ key }) => written.has(key))) return
-  warnOnce('store.write() applies deletions last, so a key in both `put` and `delete` is deleted: list it only once')
-}
-
-function isReadOptions(second: unknown): second is ReadOptions {
-  return typeof second === 'object' && second !== null
+  const message = 'store.write() got the same key in `put` and `delete`. List it once: a put replaces the old value'
+  throw new OptionError('changes', undefined, '', message)
 }
 
 function isKey(first: unknown): first is Key {

@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { duration, integer, oneOf, rejectUnknownOptions } from '../../base/options.ts'
+import { duration, integer, MIN_TIMESTAMP_MS, oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { WAIT_OPTIONS } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
@@ -11,7 +11,8 @@ import type { StoreCore } from './store-core.ts'
 /** The lifetime that a write gives its value. */
 export interface WriteLifetime extends Omit<Lifetime, 'ttl'> {
   /**
-   * Milliseconds until the value is stale. Default: the store's `ttl`, or no expiry.
+   * Milliseconds until the value is stale. Default: the store's `ttl`, or no expiry. A timestamp is refused, and so is
+   * 0 without `stale`.
    *
    * With `'keep'`, an existing key keeps its expiry, as with Redis's `KEEPTTL`, and a new key gets the default. Such a
    * write reads the key first, so a later write can overtake it unless it is awaited.
@@ -29,9 +30,9 @@ export interface Changes<Value extends Sendable = Term> {
 export interface PutOptions extends WriteLifetime, SubmitOptions {
   /**
    * Compare-and-set: write only if the key has this version or, with `'absent'`, has no value. Otherwise the call
-   * rejects with `ERR_VERSION`.
+   * rejects with `ERR_VERSION`. An explicit `undefined` is refused: write `entry?.version ?? 'absent'`.
    */
-  readonly expected?: Version | 'absent' | undefined
+  readonly expected?: Version | 'absent'
   /**
    * Ties the value to this node: the loader deletes it when this node disconnects or stops responding for `lease`
    * milliseconds. Default false.
@@ -41,8 +42,8 @@ export interface PutOptions extends WriteLifetime, SubmitOptions {
 
 /** Options of `store.delete`. */
 export interface DeleteOptions extends SubmitOptions {
-  /** Delete only if the key has this version. Otherwise it rejects with `ERR_VERSION`. */
-  readonly expected?: Version | undefined
+  /** Delete only if the key has this version. Otherwise it rejects with `ERR_VERSION`. `undefined` is refused. */
+  readonly expected?: Version
 }
 
 /** Options of `store.update`, `store.putMany` and `store.write`. */
@@ -72,7 +73,7 @@ export const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
 export const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
 const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
 
-const NO_OPTIONS: SubmitOptions = Object.freeze({})
+export const NO_OPTIONS: SubmitOptions = Object.freeze({})
 
 /** Validates a lifetime and applies the store's defaults. For `ttl: 'keep'`, returns the lifetime of a new key. */
 export function resolveLifetime(core: StoreCore, given: WriteLifetime): Lifetime {
@@ -82,22 +83,38 @@ export function resolveLifetime(core: StoreCore, given: WriteLifetime): Lifetime
   }
 
   const { ttl = core.options.ttl, stale = core.options.stale } = given
-  if (ttl !== undefined) duration(ttl, 'ttl')
   duration(stale, 'stale')
+  if (ttl !== undefined) checkTtl(ttl, stale)
   // A longer lifetime would overflow a timestamp, or be mistaken for the owner of an ephemeral value.
   return ttl === undefined || ttl > NO_EXPIRY_MS ? {} : { ttl, stale: Math.min(stale, NO_EXPIRY_MS) }
+}
+
+/** Validates a `ttl`, and refuses the two values that never mean what they say. @throws OptionError */
+export function checkTtl(given: unknown, stale: number): number {
+  const ttl = duration(given, 'ttl')
+  if (ttl === 0 && stale === 0) {
+    const fix = 'Use Infinity for no expiry, or delete the key'
+    throw new OptionError('ttl', ttl, '', `ttl: 0 would remove the value immediately. ${fix}`)
+  }
+  // Larger numbers, such as `Number.MAX_SAFE_INTEGER`, are meant as "never".
+  if (ttl >= MIN_TIMESTAMP_MS && ttl <= NO_EXPIRY_MS) {
+    const fix = 'Pass a duration, such as deadline - Date.now(), or Infinity for no expiry'
+    throw new OptionError('ttl', ttl, '', `ttl: ${ttl} ms is over 31 years, and looks like a timestamp. ${fix}`)
+  }
+  return ttl
 }
 
 /** The store's default lifetime does not apply to ephemeral values. */
 export function resolveEphemeral(core: StoreCore, { ttl, stale }: WriteLifetime): Pick<Put, 'ttl' | 'ephemeral'> {
   core.checkEphemeral('ephemeral')
   if (stale !== undefined) throw new OptionError('stale', stale, 'no `stale` for an ephemeral value')
-  return { ttl: ttl === undefined ? undefined : duration(ttl, 'ttl'), ephemeral: true }
+  return { ttl: ttl === undefined ? undefined : checkTtl(ttl, 0), ephemeral: true }
 }
 
 /** Validates and returns the options that the engine needs for a write. */
 export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): SubmitOptions {
   const { durability, fence, timeout, signal } = options
+  rejectUndefinedCondition(options, 'fence', 'Write only while there is a fencing token')
   // Most writes set none of these.
   if ((durability ?? fence ?? timeout ?? signal) === undefined) return NO_OPTIONS
 
@@ -113,12 +130,20 @@ export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): S
   return resolved
 }
 
-export function checkComputeOptions(options: ComputeOptions): void {
+export function checkComputeOptions(core: StoreCore, options: ComputeOptions): void {
   rejectUnknownOptions(options, COMPUTE_OPTIONS)
-  for (const name of ['ttl', 'stale', 'computeTimeout'] as const) {
+  for (const name of ['ttl', 'computeTimeout'] as const) {
     if (options[name] !== undefined) duration(options[name], name)
   }
+  resolveLifetime(core, options)
   if (options.durability !== undefined) checkDurability(options.durability, 'durability')
+}
+
+/** A condition that is present but undefined, as in `expected: entry?.version`, would make the write unconditional. */
+export function rejectUndefinedCondition(options: PutOptions, name: 'expected' | 'fence', fix: string): void {
+  if (options[name] !== undefined || !Object.hasOwn(options, name)) return
+  const message = `${name}: undefined would make the write unconditional. ${fix}, or leave the option out`
+  throw new OptionError(name, undefined, '', message)
 }
 
 export function checkVersion(version: unknown): void {

@@ -29,7 +29,7 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
           wait,
         )
         await a.namespace('user:').put('inner', 1, wait)
-        await a.put('user:expired', 1, { ...wait, ttl: 0 })
+        await a.put('user:expired', 1, { ...wait, ttl: Number.MIN_VALUE })
 
         const found: unknown[] = []
         for await (const [key, { value }] of a.scan({ prefix: 'user:' })) found.push(key === value && key)
@@ -132,7 +132,7 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
     deepStrictEqual(await next(), ['delete', 'user.1', 'delete'])
     await b.put('user.2', 'bob', { ...wait, ttl: HOUR_MS })
     deepStrictEqual(await next(), ['put', 'user.2', 'put'])
-    await a.put('user.2', 'bob', { ...wait, ttl: 0 })
+    await a.put('user.2', 'bob', { ...wait, ttl: Number.MIN_VALUE })
     while ((await next())[2] !== 'expire');
     deepStrictEqual([...new Set(changed)], ['user.1', 'user.2'])
   }),

@@ -79,7 +79,7 @@ describeServer(REDIS, 'with any driver', (server) => {
   it('a range is read in both directions, past a page of expired keys', async () => {
     await using nodes = await readyStores([redis(server().url)], { heartbeat: 20_000, lease: 60_000 })
     const [store] = nodes.stores
-    for (const key of 'abcdef') await store.put(key, 1, 'be'.includes(key) ? { ttl: 0 } : {})
+    for (const key of 'abcdef') await store.put(key, 1, 'be'.includes(key) ? { ttl: Number.MIN_VALUE } : {})
     const read = (reverse: boolean) =>
       storeInternals(store).core.engine.remote?.range?.({ start: 'b', end: 'f', reverse, limit: 1 })
     expect(await Promise.all([false, true].map(read))).toMatchObject([[['c', {}]], [['d', {}]]])

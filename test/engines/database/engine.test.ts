@@ -112,7 +112,7 @@ for (const kind of [POSTGRES, REDIS]) {
       const [behind, ahead] = nodes.stores
 
       await behind.put('long', 1, { ttl: HOUR_MS })
-      await ahead.put('short', 1, { ttl: 0 })
+      await ahead.put('short', 1, { ttl: Number.MIN_VALUE })
       expect([ahead.peek('long'), ahead.peek('short'), await behind.get('short')]).toEqual([1, undefined, undefined])
     })
 

@@ -230,14 +230,6 @@ it('a failed service call does not repeat calls that never read its changes', as
   expect(sent).toEqual([1, 2])
 })
 
-it('warns if a batch deletes a key that it also puts', async () => {
-  await using cluster = await Cluster.create()
-  const [store] = (await openStores(cluster, ['a'])).stores
-  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-  await store.write({ delete: ['k'], put: [['k', 1]] })
-  expect(String(warn.mock.calls)).toContain('deletions last')
-})
-
 it('rejects a watch of a numeric key', async () => {
   await using cluster = await Cluster.create()
   const [store] = (await openStores(cluster, ['a'])).stores

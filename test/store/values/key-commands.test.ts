@@ -282,7 +282,7 @@ describe('key commands', () => {
     await using scene = await single({ ttl: HOUR_MS })
     const { store } = scene
     await store.put('forever', 1, { ttl: Number.POSITIVE_INFINITY })
-    await store.put('expired', 1, { ttl: 0 })
+    await store.put('expired', 1, { ttl: Number.MIN_VALUE })
 
     await store.putMany(
       [
@@ -312,7 +312,7 @@ describe('key commands', () => {
     const { store } = scene
     await store.putMany([
       ['nothing', undefined],
-      ['old', 1, { ttl: 0 }],
+      ['old', 1, { ttl: Number.MIN_VALUE }],
     ])
 
     expect([await store.expire('old', HOUR_MS), await store.take('old')]).toEqual([false, undefined])

@@ -14,6 +14,7 @@ function setUp(entry?: FakeEntry, isRemote = false) {
     entry,
     counts: { hits: 0, misses: 0, stale: 0 },
     isLoading: false,
+    options: { stale: 0 },
     live: () => (isRemote ? undefined : core.entry),
     remote: isRemote ? { get: async () => entry } : undefined,
     isStale: ({ staleAt = 0 }: FakeEntry) => staleAt <= 10,

@@ -1,4 +1,4 @@
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { TsunagiSessionStore } from '../../../src/adapters/express-session.ts'
 import { KeyvTsunagi } from '../../../src/adapters/keyv.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
@@ -39,20 +39,6 @@ it("rejects a TTL for a service's state, which cannot expire", async () => {
     handleCall: (ttl) => void Reflect.apply(state.set, state, ['key', 1, ttl]),
   }))
   for (const ttl of [200, { ttl: 200 }]) await expect(node.service('cache').call(ttl)).rejects.toThrow(/cannot expire/)
-})
-
-it.each(['peek', 'has', 'entry'] as const)('warns once that %s ignores `consistent`', async (method) => {
-  await using cluster = await startCluster(1)
-  const store = (cluster.nodes[0] as TsunagiNode).store()
-
-  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-  for (const harmless of [1, null, { consistent: false }]) Reflect.apply(store[method], store, ['key', harmless])
-  expect(warn).not.toHaveBeenCalled()
-
-  for (const consistent of [true, 'strict']) Reflect.apply(store[method], store, ['key', { consistent }])
-  expect(warn.mock.calls).toEqual([
-    [expect.stringContaining(`store.${method}() reads this node's copy`), expect.anything()],
-  ])
 })
 
 it('rejects a number that cannot be a TTL, and deletes nothing', async () => {

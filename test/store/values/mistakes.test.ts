@@ -159,25 +159,6 @@ describe('an update that returns undefined', () => {
   })
 })
 
-describe.each(['singleton', 'service'] as const)('options for %s()', (method) => {
-  it('are named in a warning, unless none of them is set', async () => {
-    await using scene = await openStore()
-    const start = (name: string, options?: object): unknown =>
-      Reflect.apply(scene.store[method], scene.store, [name, () => ({ handleCall: () => 1 }), options])
-
-    for (const [i, options] of [undefined, {}, { gracePeriod: undefined }].entries()) start(`quiet${i}`, options)
-    expect(warnOnce).not.toHaveBeenCalled()
-    start('billing', { gracePeriod: 60_000 })
-    expect(warnings('TSUNAGI_UNKNOWN_OPTION')).toEqual([expect.stringContaining(`${method}() ignores { gracePeriod }`)])
-  })
-})
-
-it('options for node.service() are named in a warning', async () => {
-  await using scene = await openStore()
-  Reflect.apply(scene.node.service, scene.node, ['billing', { timeout: 100 }])
-  expect(warnings('TSUNAGI_UNKNOWN_OPTION')).toEqual([expect.stringContaining('node.service() ignores { timeout }')])
-})
-
 describe('a synchronous read that misses', () => {
   const READS: Record<string, (store: Store) => unknown> = {
     peek: (store) => store.peek('k'),
@@ -217,22 +198,6 @@ describe('a synchronous read that misses', () => {
     expect(await scene.node.call(scene.store.name, tuple(atom('has'), 'k'))).toBe(false)
     expect(check).not.toHaveBeenCalled()
   })
-})
-
-it('warns when get() is given a promise instead of a function', async () => {
-  await using scene = await openStore()
-  await scene.store.get('k', { consistent: true })
-  expect(warnOnce).not.toHaveBeenCalled()
-  expect(await scene.store.get('k', Promise.resolve(1) as never)).toBeUndefined()
-  expect(warnings('TSUNAGI_IGNORED_PROMISE')).toEqual([expect.stringContaining('get(key, () => load())')])
-})
-
-it('names the invalid part of a key', async () => {
-  await using scene = await openStore()
-  const error = { code: 'ERR_INVALID_OPTION', option: 'key', value: ['user', 42] }
-  await expect(scene.store.get(['user', 42] as never)).rejects.toMatchObject(error)
-  await expect(scene.store.get(['user', 42] as never)).rejects.toThrow('the number 42 at index 1. Convert it')
-  await expect(scene.store.get([undefined, 'a'] as never)).rejects.toThrow(/a list with undefined at index 0$/)
 })
 
 it('says how to store an instance of a class', async () => {
