@@ -44,7 +44,7 @@ const LAYERS = {
   store: { layers: UP_TO_STORE },
   'engines/embedded': { layers: [...UP_TO_NODE, 'store/engine'] },
   'engines/nats': {
-    layers: [...UP_TO_ENGINE, 'pubsub'],
+    layers: ['base', TERM, 'pubsub'],
     files: ['node/{internals,readiness,shutdown}.ts'],
     packages: ['@nats-io/*'],
   },
@@ -59,7 +59,7 @@ const LAYERS = {
     packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
   },
   start: {
-    layers: [...CORE, 'engines/database', 'engines/nats', 'actors', 'observe'],
+    layers: [...CORE, 'engines/database', 'actors', 'observe'],
     files: ['engines/embedded/*.ts', 'engines/embedded/disk/*'],
   },
   adapters: {
@@ -85,8 +85,9 @@ const LAYERS = {
       'engines/embedded/disk/*',
       'engines/database/postgres/schema.ts',
       'engines/database/*/index.ts',
+      'engines/nats/{connection,tls}.ts',
     ],
-    packages: ['commander', 'pino'],
+    packages: ['commander', 'pino', '@nats-io/*'],
   },
 }
 

@@ -1,8 +1,7 @@
-/** A Tsunagi store: embedded, with or without a disk, or on NATS if a server port is given. */
+/** A Tsunagi store: embedded, with or without a disk. */
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Keyv } from 'keyv'
 import { KeyvTsunagi } from '../../dist/adapters/keyv.js'
-import { nats } from '../../dist/engines/nats/store/index.js'
 import { startNode } from '../../dist/index.js'
 import {
   additions,
@@ -40,14 +39,13 @@ await serveCommands({
     await node.connect(name)
   },
   /** `-` stands for none. */
-  async open(members, directory, natsPort, nodes) {
+  async open(members, directory, nodes) {
     const names = members === '-' ? undefined : members.split(',')
     store = node.store({
-      ...(natsPort === '-' ? {} : { engine: nats({ servers: `127.0.0.1:${natsPort}`, storage: 'memory' }) }),
       ...(names === undefined ? {} : { members: names, functions: { from: names } }),
       ...(directory === '-' ? {} : { directory }),
     })
-    await store.ready({ ...wait, ...(natsPort === '-' ? { nodes: Number(nodes) } : {}) })
+    await store.ready({ ...wait, nodes: Number(nodes) })
     const { loader = '' } = store.status
     // Wait until the peers have also opened the store.
     if (names !== undefined)

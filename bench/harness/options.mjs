@@ -7,7 +7,7 @@ export const help = `Usage: npm run bench [-- OPTIONS]
                     participants: raw, tsunagi, tsunagi-released, tsunagi-erlang, erlang-tsunagi, erlang,
                       tsunagi-tls and so on, nats, moleculer
                     for pubsub: tsunagi, tsunagi-nats, nats, redis, erlang, events
-                    for store: tsunagi, tsunagi-disk, tsunagi-nats, nats, redis
+                    for store: tsunagi, tsunagi-disk, nats, redis
   --quick         three short rounds of messages and calls, without TLS and brokers (about two minutes)
   --rounds N      number of rounds (default: 5)
   --ms N          duration of each measurement in ms (default: 600)

@@ -24,7 +24,7 @@ async function mesh(stage, onDisk, processes = members) {
   const opened = await Promise.all(
     endpoints.map((endpoint, i) => {
       const voters = names.slice(0, members).join(',')
-      return endpoint.ask('open', voters, onDisk ? stage.folder(names[i] ?? '') : '-', '-', processes - 1)
+      return endpoint.ask('open', voters, onDisk ? stage.folder(names[i] ?? '') : '-', processes - 1)
     }),
   )
   // Send writes to a follower, which is the common case.
@@ -56,19 +56,6 @@ export const keepers = [
     works: ['put', 'update', 'lock', 'compute'],
     nodes: members,
     open: (stage) => mesh(stage, true),
-  },
-  {
-    name: 'tsunagi-nats',
-    title: 'Tsunagi on NATS',
-    needs: ['nats-server'],
-    works: ['read', 'put', 'compute'],
-    nodes: 1,
-    async open(stage) {
-      const endpoint = stage.node('store-tsunagi')
-      await endpoint.ask('start', stage.nodeName('store'), stage.cookie, await stage.epmd())
-      await endpoint.ask('open', '-', '-', await stage.natsServer(), 0)
-      return [endpoint]
-    },
   },
   {
     name: 'nats',

@@ -76,13 +76,13 @@ async function join(stage) {
       await endpoint.ask('start', names[i] ?? '', stage.cookie, await stage.epmd())
       for (const name of names.slice(0, i)) await endpoint.ask('join', name)
     }
-    await loader.ask('open', '-', '-', '-', 0)
+    await loader.ask('open', '-', '-', 0)
     await loader.ask('fill', joinerKeys)
-    await writer.ask('open', '-', '-', '-', 1)
+    await writer.ask('open', '-', '-', 1)
     // Join sequentially. Only the second join is measured.
     await writer.ask('disturb')
     const begin = performance.now()
-    await joiner.ask('open', '-', '-', '-', 2)
+    await joiner.ask('open', '-', '-', 2)
     const ms = performance.now() - begin
     const { size } = await joiner.ask('size')
     if (size < joinerKeys) throw new Error(`a joiner is ready with ${size} of ${joinerKeys} keys`)

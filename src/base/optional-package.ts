@@ -22,7 +22,6 @@ interface SupportedVersions {
 export const OPTIONAL_PACKAGES: Readonly<Record<string, SupportedVersions>> = {
   '@kubernetes/client-node': { oldest: '1.0.0', newest: 2, node: '22.19.0' },
   '@nats-io/jetstream': { oldest: '3.0.0', newest: 3 },
-  '@nats-io/kv': { oldest: '3.0.0', newest: 3 },
   '@nats-io/transport-node': { oldest: '3.0.0', newest: 3 },
   '@nestjs/microservices': { oldest: '11.0.0', newest: 12, uses: 'Server' },
   '@nestjs/throttler': { oldest: '6.4.0', newest: 6 },

@@ -191,6 +191,8 @@ export function createCommands(): Command[] {
       .addCommand(
         backupSubcommand('export', 'Write a store to a file, with its TTLs and service state.', '<source>')
           .option('--store <name>', 'name of the store', 'tsunagi_store')
+          .option('--bucket <name>', "with a nats:// URL of Tsunagi 1.x, the bucket (default: the store's name)")
+          .option('--nats-options <file>', "with a nats:// URL, a module that exports the NATS client's options")
           .action(lazily(async () => (await import('./backup/backup.ts')).exportStore)),
       )
       .addCommand(
@@ -296,7 +298,7 @@ function storeSubcommand(
 function backupSubcommand(name: string, description: string, location: string): Command {
   const command = new Command(name)
     .description(description)
-    .argument(location, 'name of a node that has the store open, or a postgres://, redis://, nats:// or file: URL')
+    .argument(location, 'name of a node that has the store open, or a postgres://, redis:// or file: URL')
     .argument('<file>', 'backup file')
     .option('--prefix <prefix>', 'with a Redis URL, the prefix of its keys (default: "tsunagi:")')
     .option('--schema <name>', 'with a PostgreSQL URL, the schema option of its engine')

@@ -81,7 +81,7 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
   readonly store?: StoreOptions
   /**
    * Where all stores of this node keep their data, including the adapters' stores: `{ engine: postgres(url) }`,
-   * `{ directory }`, `{ members }`, or a `postgres://`, `redis://`, `nats://` or `file:` URL. A store's own options take
+   * `{ directory }`, `{ members }`, or a `postgres://`, `redis://` or `file:` URL. A store's own options take
    * precedence. Default: the URL in `TSUNAGI_STORE`, or else the memory of the nodes.
    */
   readonly stores?: StoreDefaults | string

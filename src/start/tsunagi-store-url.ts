@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { errorMessage, OptionError } from '../base/errors.ts'
-import { AMBIGUOUS_URL, isAmbiguousUrl, redactUrlsIn } from '../base/redact.ts'
+import { redactUrlsIn } from '../base/redact.ts'
 import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from '../store/store-defaults.ts'
 
 type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
@@ -14,20 +14,21 @@ const READERS: ReadonlyMap<string, ReadUrl> = new Map<string, ReadUrl>([
   ['ecto', readPostgresUrl],
   ['redis', readRedisUrl],
   ['rediss', readRedisUrl],
-  ['nats', readNatsUrl],
   ['file', readFileUrl],
 ])
 
-/** Whether a string starts with the scheme of a store URL. */
-export function isStoreUrl(text: string): boolean {
-  return READERS.has(urlScheme(text))
-}
+const NATS_ADVICE =
+  'NATS can no longer hold a store. Save its data with `tsunagi store export nats://HOST FILE --store NAME`, ' +
+  'and import that file into PostgreSQL, Redis or a directory'
 
 /** Checks the scheme of a store URL, without loading its engine. @throws OptionError */
 export function checkStoreUrl(url: string, option: string): void {
-  if (isStoreUrl(url)) return
+  const scheme = urlScheme(url)
+  if (READERS.has(scheme)) return
+  if (scheme === 'nats') throw new OptionError(option, undefined, '', `${option}: ${NATS_ADVICE}`)
+
   // Without a known scheme, the position of a password is unknown, so do not show the value.
-  const expected = 'a URL that starts with postgres://, redis://, nats:// or file:'
+  const expected = 'a URL that starts with postgres://, redis:// or file:'
   throw new OptionError(option, undefined, '', `${option}: expected ${expected}`)
 }
 
@@ -72,38 +73,6 @@ async function readPostgresUrl(url: string): Promise<StoreDefaults> {
 async function readRedisUrl(url: string): Promise<StoreDefaults> {
   const { redis } = await import('../engines/database/redis/index.ts')
   return { engine: redis(url) }
-}
-
-/** Reads `nats://user:password@host:port` or `nats://token@host:port`. More servers can follow, after commas. */
-async function readNatsUrl(url: string): Promise<StoreDefaults> {
-  const parts = url.split(/,(?![^,/]*@)/).map((it) => (it.includes('://') ? it : `nats://${it}`))
-  // After an evident host, an `@` in a parameter is harmless. But `nats://a?b=c@d` could also have the token `a?b=c`.
-  const doubtful = parts.filter((it) => isAmbiguousUrl(it.replace(/(?<=(?::\d+|\.\w+|localhost)\/?)\?\w+=.*/, '')))
-  if (doubtful.some((it) => !URL.canParse(it) || isAmbiguousUrl(it.replace(/\?[\w.-]+=.*/, ''))))
-    throw new Error(AMBIGUOUS_URL)
-
-  const urls = parts.map((it) => new URL(it))
-  // The client ignores a server's query, and the engine's messages show only what follows an `@`.
-  const servers = urls.map(({ host }) => (doubtful.length > 0 ? `${host}?@***` : host))
-  const [user, pass] = [urls[0]?.username ?? '', urls[0]?.password ?? ''].map(decodeURIComponent) as [string, string]
-  const credentials = pass !== '' ? { user, pass } : user !== '' ? { token: user } : {}
-
-  const { nats } = await import('../engines/nats/store/index.ts')
-  const { replicas = 1, ...others } = Object.fromEntries(urls.flatMap(({ searchParams }) => [...searchParams]))
-  const engine = nats({ servers, ...credentials, replicas: Number(replicas) as 1 | 3 | 5 })
-
-  // Earlier releases ignored all parameters, so applying `bucket` would hide an existing store's data.
-  const ignored = Object.keys(others)
-    .map((name) => (doubtful.length > 0 ? '***' : name))
-    .join(', ')
-  const open: typeof engine.open = (context) => {
-    context.logger.warn(
-      { store: context.name },
-      `a NATS URL takes only ?replicas=. Pass these options to nats(): ${ignored}`,
-    )
-    return engine.open(context)
-  }
-  return { engine: ignored === '' ? engine : { ...engine, open } }
 }
 
 /** Reads `file:///var/lib/shop`, or `file:` followed by a plain path, which can be relative. */

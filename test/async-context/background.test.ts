@@ -5,7 +5,6 @@ import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
 import { TsunagiPubSub } from '../../src/adapters/graphql.ts'
 import { createRunCoordinator } from '../../src/adapters/node-cron.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
-import { nats as natsStore } from '../../src/engines/nats/store/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { QueueNodes } from '../adapters/bullmq/queue-nodes.ts'
@@ -123,27 +122,25 @@ describe('the async context of background work', () => {
 })
 
 describeTools('the async context on NATS', ['nats-server'], () => {
-  it("is empty in subscribers and listeners, and the caller's in watches and updates", async () => {
+  it('is empty in subscribers', async () => {
     using probe = new ContextProbe()
-    await using server = await NatsServer.start('jetstream { store_dir: "." }')
+    await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
     const open = async (name: string) => {
       const node = await cluster.start(name)
       const pubsub = node.pubsub('app', { engine: nats({ servers: server.address }) })
-      const store = node.store({ engine: natsStore({ servers: server.address, replicas: 1 }) })
       pubsub.subscribe('sales', { onMessage: probe.none(`subscriber on ${name}`) })
-      store.on('change', probe.none(`change on ${name}`))
-      await Promise.all([pubsub.ready(), store.ready()])
-      return { pubsub, store }
+      await pubsub.ready()
+      return pubsub
     }
     const [a, b] = await probe.as('opener', () => Promise.all([open('a'), open('b')]))
+    await a.ready({ nodes: 1 })
+    const sales = b.subscribe('sales')
+    await b.ready({ nodes: 1 })
     await probe.concurrently(async () => {
-      const onWatch = probe.own('watch')
-      const watched = b.store.watch('shared', { snapshot: false }).next()
-      a.pubsub.broadcast('sales', 1)
-      await a.store.update('shared', probe.own('update', 1))
-      await watched
-      onWatch()
+      const received = sales.next()
+      a.broadcast('sales', 1)
+      await received
     })
     await probe.verify()
   })

@@ -157,7 +157,7 @@ describe('docs/guarantees/failure-modes.md', () => {
       'erlang/epmd/registration',
       'cluster/topology',
       'erlang/link/tls',
-      'engines/nats/store/store',
+      'engines/database/faults',
       'engines/nats/pubsub/pubsub',
     ],
     'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor/supervisor', 'erlang/process/process'],

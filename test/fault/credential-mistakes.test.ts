@@ -1,7 +1,6 @@
 /** @module-tag long */
 // Certificates, keys and passwords as shells and secret managers deliver them, in every place that accepts them.
 import { createPrivateKey } from 'node:crypto'
-import dns from 'node:dns'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createLogger, silentLogger } from '../../src/base/logger.ts'
@@ -9,10 +8,8 @@ import { kubernetes } from '../../src/cluster/strategies/kubernetes.ts'
 import { kubeconfig } from '../../src/cluster/strategies/kubernetes-api.ts'
 import { postgres } from '../../src/engines/database/postgres/index.ts'
 import { redis } from '../../src/engines/database/redis/index.ts'
-import { nats as natsPubSub } from '../../src/engines/nats/pubsub/index.ts'
-import { nats } from '../../src/engines/nats/store/index.ts'
+import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import { startNode, type TlsOptions } from '../../src/index.ts'
-import { readStoreUrl } from '../../src/start/tsunagi-store-url.ts'
 import type { EngineFactory } from '../../src/store/engine/engine.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { Folder } from '../config/folder.ts'
@@ -35,12 +32,15 @@ async function failureOf(work: () => unknown): Promise<string> {
   throw new Error('it did not fail')
 }
 
-/** Opens a store that cannot connect. Returns its error, its log and its printed engine. */
+/** NATS carries a pub/sub, and the other servers hold a store. */
+const open = (node, engine) => (engine.name === 'nats' ? node.pubsub('app', { engine }) : node.store({ engine }))
+
+/** Opens a store or a pub/sub that cannot connect. Returns its error, its log and its printed engine. */
 async function storeFailure(engine: EngineFactory, awaitedText = ''): Promise<string> {
   const log: unknown[] = []
   const logger = createLogger((level, ...entry) => void (level !== 'debug' && level !== 'info' && log.push(entry)))
   await using cluster = await startCluster(1, { logger })
-  const store = cluster.nodes[0].store({ engine })
+  const store = open(cluster.nodes[0], engine)
   await vi.waitUntil(() => log.length > 0 && show(log).includes(awaitedText), { timeout: 30_000 })
   return (await failureOf(() => store.ready({ timeout: 1 }))) + show([log, engine, store.status])
 }
@@ -101,9 +101,7 @@ describeTools('PEM', ['openssl', 'nats-server', 'psql', 'redis-server'], () => {
   type Connect = (files: { caFile: string; keyFile?: string }) => EngineFactory
   const servers: Record<string, () => Promise<[AsyncDisposable, Connect]>> = {
     async NATS() {
-      const server = await NatsServer.start(
-        `jetstream {}\ntls { cert_file: "${at('cert')}", key_file: "${at('key')}" }`,
-      )
+      const server = await NatsServer.start(`tls { cert_file: "${at('cert')}", key_file: "${at('key')}" }`)
       return [server, (tls) => nats({ servers: server.address, tls })]
     },
     async PostgreSQL() {
@@ -144,9 +142,7 @@ describeTools('PEM', ['openssl', 'nats-server', 'psql', 'redis-server'], () => {
 
     it('is read in full if two files were joined without a newline', async () => {
       await using cluster = await startCluster(1, { logger: silentLogger })
-      const store = cluster.nodes[0].store({ engine: connect({ caFile: at('joined') }) })
-      await store.put('key', 1)
-      expect(await store.get('key')).toBe(1)
+      await expect(open(cluster.nodes[0], connect({ caFile: at('joined') })).ready()).resolves.toBeUndefined()
     })
 
     it('is rejected with the cause if it has escaped line breaks', async () => {
@@ -162,39 +158,14 @@ describeTools('PEM', ['openssl', 'nats-server', 'psql', 'redis-server'], () => {
 })
 
 describe('a NATS token or password', () => {
-  it.each([nats, natsPubSub])('is not shown by a printed engine', (create) => {
-    const engine = create({ token: 'hunter2' })
+  it('is not shown by a printed engine', () => {
+    const engine = nats({ token: 'hunter2' })
     expect(show(engine) + JSON.stringify(engine)).not.toContain('hunter2')
   })
 
   it('is not shown if it is part of an invalid server address', async () => {
     expect(await storeFailure(nats({ servers: 'nats://hunter2@127.0.0.1:99999' }))).not.toContain('hunter2')
   })
-
-  it('is not suspected in a parameter after the host', async () => {
-    expect(await readStoreUrl('nats://127.0.0.1:1?owner=ops@shop', 'stores')).toHaveProperty('engine')
-  })
-
-  it('is not shown if it cannot be told from a host with a parameter', async () => {
-    const lookup = vi.spyOn(dns, 'lookup').mockImplementation((host: string, ...rest: unknown[]) => {
-      process.nextTick(rest.at(-1) as () => void, new Error(`getaddrinfo ENOTFOUND ${host}`))
-    })
-    onTestFinished(() => lookup.mockRestore())
-
-    const { engine } = await readStoreUrl('nats://hunter2?hunter2=a@b', 'stores')
-    const failure = await storeFailure(engine as EngineFactory, 'percent-encoded')
-    expect(failure).not.toContain('hunter2')
-    expect(lookup.mock.calls[0]?.[0]).toBe('hunter2')
-  })
-
-  it.each(['hunter2/x', 'hunter2#x', 'hunter2?x', 'user:hunter2?x=y', 'user:x@hunter2/y'])(
-    'is not taken for the host in %s',
-    async (login) => {
-      const failure = await failureOf(() => readStoreUrl(`nats://${login}@127.0.0.1`, 'stores'))
-      expect(failure).toContain('percent-encoded')
-      expect(failure).not.toContain('hunter2')
-    },
-  )
 })
 
 describe('an unencoded password', () => {

@@ -52,8 +52,6 @@ const FAULTS = {
 
   /** Clocks stay within the 5 minutes of each other that actors require. */
   clockJump: settingClocks(120),
-  /** A backward step delays the NATS client's next reconnect by up to as much, which must fit in a barrier's timeout. */
-  smallClockJump: settingClocks(30),
 
   kill: (cluster, [victim]) => restart(cluster, [victim], 'SIGKILL'),
   leave: (cluster, [victim]) => restart(cluster, [victim], 'SIGTERM'),

@@ -29,7 +29,7 @@ const only = process.env.TSUNAGI_HISTORY_ONLY
 const missing = [
   ...missingForNetworks(),
   ...missingForPostgres,
-  ...['nft', 'redis-server', 'nats-server'].filter((tool) => !hasTool(tool)),
+  ...['nft', 'redis-server'].filter((tool) => !hasTool(tool)),
   ...(libfaketime === undefined ? ['libfaketime'] : []),
 ]
 

@@ -3,7 +3,6 @@ import { appendFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { startPgBouncer } from '../engines/database/pgbouncer.ts'
-import { NatsServer } from '../support/nats-server.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
 import { RedisCluster } from '../support/redis-cluster.ts'
 import { RedisServer } from '../support/redis-server.ts'
@@ -155,15 +154,6 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
       },
     }
   }
-}
-
-export const startNats: StartServer = async (address, within) => {
-  const server = await NatsServer.prepare(within)
-  const listen = `${address}:${server.port}`
-  const resume = () => server.resume(`listen: "${listen}"\njetstream { store_dir: "." }`)
-  await resume()
-  const stop = () => server.stop()
-  return { url: `nats://${listen}`, stop, kill: stop, resume, remove: () => server[Symbol.asyncDispose]() }
 }
 
 function redisSettings(address: string): Record<string, string> {

@@ -1,7 +1,7 @@
 import type { ClusterOptions } from './cluster.ts'
 import type { FaultName } from './faults.ts'
 import type { Guarantee } from './guarantees.ts'
-import { startNats, startPooledPostgres, startPostgres, startRedis, startRedisCluster } from './servers.ts'
+import { startPooledPostgres, startPostgres, startRedis, startRedisCluster } from './servers.ts'
 
 export interface Setup extends ClusterOptions {
   readonly faults: readonly FaultName[]
@@ -57,17 +57,6 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
   'server-postgres-keep-none': { ...onPostgres, keep: 'none' },
   'server-redis': { ...onServer, startServer: startRedis },
   'server-redis-keep-none': { ...onServer, startServer: startRedis, keep: 'none' },
-  'server-nats': {
-    ...onServer,
-    startServer: startNats,
-    workloads: KEY_WORKLOADS,
-    faults: [
-      ...PROCESS_FAULTS.map((fault) => (fault === 'clockJump' ? 'smallClockJump' : fault)),
-      ...SERVER_FAULTS,
-      'longPause',
-      'killAll',
-    ],
-  },
   'namesakes-postgres': { ...namesakes, startServer: startPostgres },
   'namesakes-redis': { ...namesakes, startServer: startRedis },
   'pooled-postgres': { ...onPostgres, tool: 'pgbouncer', startServer: startPooledPostgres },

@@ -5,7 +5,6 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
-import { nats as natsStore } from '../../src/engines/nats/store/index.ts'
 import { Actor, currentCall, type StartOptions, type TsunagiNode } from '../../src/index.ts'
 import { internalsOf } from '../../src/node/internals.ts'
 import type { PubSubOptions } from '../../src/pubsub/index.ts'
@@ -289,7 +288,7 @@ describeTools('a call on a leaving node (NATS)', ['nats-server'], () => {
   let slow: SlowPort
   let tests = 0
   beforeAll(async () => {
-    server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    server = await NatsServer.start()
     slow = await SlowPort.to(server.port, () => 10)
     return () => slow[Symbol.asyncDispose]()
   })
@@ -299,10 +298,8 @@ describeTools('a call on a leaving node (NATS)', ['nats-server'], () => {
     const prefix = `test${++tests}`
     const through = (port: number) => ({ engine: nats({ servers: `127.0.0.1:${port}`, prefix }) })
     return {
-      stores: { engine: natsStore({ servers: server.address, storage: 'memory' }) },
       // The leaving node's messages overtake the staying node's, as they can on a busy broker.
       pubsub: [through(server.port), through(slow.port)],
-      lacksLocks: true,
     }
   })
 })

@@ -8,15 +8,12 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { dns } from '../../src/cluster/strategies/dns.ts'
-import { nats } from '../../src/engines/nats/store/index.ts'
 import type { StartOptions, TsunagiNode } from '../../src/index.ts'
 import type { Store, StoreOptions } from '../../src/store/index.ts'
 import { NameServer } from '../cluster/strategies/dns/name-server.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
-import { NatsServer } from '../support/nats-server.ts'
 import { SlowPort } from '../support/slow-network.ts'
-import { describeTools } from '../support/tools.ts'
 
 const WAIT = { timeout: 40_000, interval: 5 }
 const WAIT_FOR_STORE = { timeout: 40_000 }
@@ -149,20 +146,6 @@ describe('readiness', () => {
     if (end === '45 s have passed') skip(45_000)
     else await restarted.connect(b.name)
     await vi.waitFor(() => expect(restarted.isReady({ quorum: true })).toBe(true), WAIT)
-  })
-})
-
-describeTools('readiness with a store on NATS', ['nats-server'], () => {
-  it('is false until the server has been reached, and stays true when the server is gone', async () => {
-    await using server = await NatsServer.prepare()
-    await using cluster = await Cluster.create()
-    const node = await cluster.start('a', { store: { engine: nats({ servers: server.address, storage: 'memory' }) } })
-    expect(node.isReady()).toBe(false)
-
-    await server.resume('jetstream: { store_dir: "js" }')
-    await vi.waitFor(() => expect(node.isReady()).toBe(true), WAIT)
-    await server.stop()
-    expect(node.isReady()).toBe(true)
   })
 })
 

@@ -5,7 +5,7 @@ import { inspect } from 'node:util'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { TsunagiRateLimitStore } from '../../src/adapters/rate-limit.ts'
 import { loadConfig } from '../../src/config/index.ts'
-import { nats } from '../../src/engines/nats/store/index.ts'
+import { redis } from '../../src/engines/database/redis/index.ts'
 import { readStoreUrl } from '../../src/start/tsunagi-store-url.ts'
 import { mesh } from '../../src/store/index.ts'
 import { storeFolderName } from '../../src/store/store-defaults.ts'
@@ -18,7 +18,7 @@ import { freePort } from '../support/otp.ts'
 afterEach(() => void vi.unstubAllEnvs())
 
 /** No test opens a store on this address. */
-const NATS_URL = `nats://127.0.0.1:${await freePort()}`
+const SERVER_URL = `redis://127.0.0.1:${await freePort()}`
 
 describe('the stores option', () => {
   it("keeps every store in its own subdirectory, including the adapters' stores", async () => {
@@ -42,10 +42,10 @@ describe('the stores option', () => {
 
   it('takes precedence over TSUNAGI_STORE', async () => {
     await using cluster = await Cluster.create()
-    vi.stubEnv('TSUNAGI_STORE', NATS_URL)
+    vi.stubEnv('TSUNAGI_STORE', SERVER_URL)
     const resolved = async (name: string, options: object) => (await cluster.start(name, options)).withStoreDefaults()
 
-    expect((await resolved('a', {})).engine?.name).toBe('nats')
+    expect((await resolved('a', {})).engine?.name).toBe('redis')
     expect(await resolved('b', { stores: { engine: mesh() } })).toEqual({ engine: mesh() })
     expect(await resolved('c', { stores: 'file:data' })).toEqual({ directory: resolve('data', 'tsunagi_store') })
     expect(await resolved('d', { stores: { members: ['d@h'] } })).toEqual({ members: ['d@h'] })
@@ -57,7 +57,7 @@ describe('the stores option', () => {
 
   it("yields to a store's own options, and never adds an option that conflicts with them", async () => {
     await using cluster = await Cluster.create()
-    const onServer = await cluster.start('a', { stores: NATS_URL })
+    const onServer = await cluster.start('a', { stores: SERVER_URL })
     for (const own of [
       { engine: mesh() },
       { directory: 'd' },
@@ -68,7 +68,7 @@ describe('the stores option', () => {
       expect(onServer.withStoreDefaults(own)).toEqual(own)
     }
 
-    const [members, engine] = [['m@h'], nats()]
+    const [members, engine] = [['m@h'], redis(SERVER_URL)]
     const onDisk = await cluster.start('b', { stores: { directory: 'data', members } })
     expect(onDisk.withStoreDefaults({ directory: 'own' })).toEqual({ directory: 'own', members })
     expect(onDisk.withStoreDefaults({ keep: 'used' })).toEqual({ keep: 'used', members })
@@ -87,8 +87,8 @@ describe('the stores option', () => {
   it('rejects unknown options, and options that its engine does not support', async () => {
     await using cluster = await Cluster.create()
     await expect(cluster.start('a', { stores: { dir: 'd' } as never })).rejects.toThrow('stores.dir: there is no such')
-    await expect(cluster.start('a', { stores: { engine: nats(), directory: 'd' } })).rejects.toThrow(
-      'the nats engine does not support stores.directory',
+    await expect(cluster.start('a', { stores: { engine: redis(SERVER_URL), directory: 'd' } })).rejects.toThrow(
+      'the redis engine does not support stores.directory',
     )
   })
 })
@@ -97,13 +97,6 @@ describe('a store URL', () => {
   it('names a directory', async () => {
     expect(await readStoreUrl('file:./my data', 'url')).toEqual({ directory: resolve('my data') })
     expect(await readStoreUrl(pathToFileURL('my data').href, 'url')).toEqual({ directory: resolve('my data') })
-  })
-
-  it.each([
-    ['nats://ada:p%40ss@127.0.0.1:1', { servers: ['127.0.0.1:1'], user: 'ada', pass: 'p@ss' }],
-    ['nats://t,ken@127.0.0.1:1,127.0.0.1:2', { servers: ['127.0.0.1:1', '127.0.0.1:2'], token: 't,ken' }],
-  ])('names NATS servers and their credentials: %s', async (url, options) => {
-    expect((await readStoreUrl(url, 'url')).engine?.same?.(nats(options))).toBe(true)
   })
 
   it.each(['mysql://ada:hunter2@127.0.0.1/db', 'ada:hunter2@127.0.0.1', 'nats://ada:hunter2@127.0.0.1:x', 'file:'])(

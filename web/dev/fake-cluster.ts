@@ -361,7 +361,6 @@ export function fakeView(shown: Scene): View {
             computed: 3,
             failed: 0,
             conflicts: 0,
-            dropped: 0,
           })),
           functions: [
             {

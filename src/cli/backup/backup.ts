@@ -1,14 +1,18 @@
 import { randomUUID } from 'node:crypto'
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
+import { redactUrl } from '../../base/redact.ts'
 import { printable } from '../../base/terminal-text.ts'
 import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
 import type { BackupSteps } from '../../store/backup/backup-steps.ts'
+import type { ExportInfo } from '../../store/backup/store-export.ts'
 import { count, report } from '../output.ts'
+import { UsageError } from '../usage-error.ts'
 import { onInterrupt } from '../wait.ts'
 import { BackupFile, writeBackupFile } from './backup-file.ts'
+import { type BucketOptions, readBucket } from './nats-bucket.ts'
 import { Progress } from './progress.ts'
-import { REDIS_URL, type TargetOptions, withTarget } from './target.ts'
+import { checkTargetOptions, REDIS_URL, type TargetOptions, withTarget } from './target.ts'
 
 interface ImportOptions extends Omit<TargetOptions, 'store'> {
   readonly store?: string
@@ -19,22 +23,60 @@ interface ImportOptions extends Omit<TargetOptions, 'store'> {
 /** Called after each step. Shows the progress, and throws if the user has interrupted the command. */
 type Advance = Progress['update']
 
-/** Implements `tsunagi store export`. */
-export async function exportStore(source: string, file: string, options: TargetOptions): Promise<void> {
-  const { store } = options
-  const scratch = `${file}.${randomUUID()}.copy`
+/** Writes the backup file, and resolves with its number of entries. */
+type WriteFile = (info: ExportInfo, pages: AsyncIterable<readonly BackupEntry[]>) => Promise<number>
 
-  const { location, keys } = await withProgress((advance) =>
-    withTarget(source, { ...options, scratch }, async (steps, location) => {
-      const { engine, fence, total } = await steps.startExport()
-      const header = { store, engine, exportedAt: new Date().toISOString(), fence }
-      return { location, keys: await writeBackupFile(file, header, readPages(steps, total, advance)) }
-    }),
+interface Exported {
+  /** The source, without credentials. */
+  readonly location: string
+  readonly keys: number
+  /** The number of entries in a NATS bucket that are not a store's. */
+  readonly foreign?: number
+}
+
+/** Implements `tsunagi store export`. */
+export async function exportStore(source: string, file: string, options: TargetOptions & BucketOptions): Promise<void> {
+  const { store, bucket, natsOptions } = options
+  const isNats = source.startsWith('nats:')
+  if (!isNats && (bucket ?? natsOptions) !== undefined) {
+    throw new UsageError(
+      '--bucket and --nats-options apply only to a NATS URL',
+      'They describe a store of Tsunagi 1.x in JetStream',
+    )
+  }
+
+  const write: WriteFile = ({ engine, fence }, pages) =>
+    writeBackupFile(file, { store, engine, exportedAt: new Date().toISOString(), fence }, pages)
+  const { location, keys, foreign } = await withProgress((advance) =>
+    isNats
+      ? exportBucket(source, options, write, advance)
+      : exportTarget(source, { ...options, scratch: `${file}.${randomUUID()}.copy` }, write, advance),
   )
 
-  const hint = keys === 0 ? `\n${emptyStoreHint(source)}` : ''
-  const text = printable(`exported ${count(keys, 'key')} of ${store} from ${location} to ${file}`)
-  report(options, { store, source: location, file, keys }, text + hint)
+  const lines = [
+    printable(`exported ${count(keys, 'key')} of ${store} from ${location} to ${file}`),
+    foreign && `skipped ${count(foreign, 'key')} that another application wrote`,
+    keys === 0 && emptyStoreHint(source),
+  ]
+  report(options, { store, source: location, file, keys, foreign }, lines.filter(Boolean).join('\n'))
+}
+
+function exportTarget(source: string, options: TargetOptions, write: WriteFile, advance: Advance): Promise<Exported> {
+  return withTarget(source, options, async (steps, location) => {
+    const info = await steps.startExport()
+    return { location, keys: await write(info, readPages(steps, info.total, advance)) }
+  })
+}
+
+async function exportBucket(
+  url: string,
+  options: TargetOptions & BucketOptions,
+  write: WriteFile,
+  advance: Advance,
+): Promise<Exported> {
+  checkTargetOptions(url, options)
+  const { entries, fence, foreign } = await readBucket(url, options, (done, total) => advance('exporting', done, total))
+  return { location: redactUrl(url), keys: await write({ engine: 'nats', fence }, paginate(entries)), foreign }
 }
 
 /** Opening a store that does not exist creates it, so a wrong name looks like an empty store. */

@@ -36,9 +36,8 @@ export interface TargetOptions extends CliNodeOptions {
 /** Receives the steps, and the store's location without credentials. */
 type Action<T> = (steps: BackupSteps, location: string) => Promise<T>
 
-/** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
-export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
-  const { as: name, prefix, schema, scratch, store, timeout } = options
+/** @throws UsageError if `target` names no store, or an option does not apply to it */
+export function checkTargetOptions(target: string, { prefix, schema }: TargetOptions): void {
   if (!/[@:]/.test(target)) {
     throw new UsageError(`${target} is neither a node name nor a URL`, `For a directory, write file:${target}`)
   }
@@ -51,6 +50,12 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
   if (schema !== undefined && !POSTGRES_URL.test(target)) {
     throw new UsageError('--schema applies only to a PostgreSQL URL', 'It is the `schema` option of postgres()')
   }
+}
+
+/** Runs `action` on a store, which is given by the name of a node that has it open, or by a store URL. */
+export async function withTarget<T>(target: string, options: TargetOptions, action: Action<T>): Promise<T> {
+  const { as: name, scratch, store, timeout } = options
+  checkTargetOptions(target, options)
 
   // A node name has no colon before its `@`.
   if (!/^[^@]*:/.test(target)) {

@@ -105,7 +105,7 @@ function checkConnection(connection: NatsConnection, others: object): NatsConnec
 /** An existing connection, or the options for a new one. */
 export type ConnectionSource = { readonly connection: NatsConnection } | { readonly options: NodeConnectionOptions }
 
-/** Members shared by the pub/sub and store engine factories. */
+/** The members of the engine's factory that describe its connection. */
 export interface NatsFactory<Setup> {
   readonly name: 'nats'
   /** A function, so that printing or serializing the factory does not show the credentials. */
@@ -113,7 +113,7 @@ export interface NatsFactory<Setup> {
   same(other: { readonly name: string }): boolean
 }
 
-/** Creates the shared part of a factory. Two factories are equivalent if their settings and connection match. */
+/** Creates those members. Two factories are equivalent if their settings and connection match. */
 export function natsFactory<Setup extends { readonly source: ConnectionSource }>(setup: Setup): NatsFactory<Setup> {
   const same = (other: { readonly name: string }): boolean => {
     if (other.name !== 'nats' || !('readSetup' in other)) return false

@@ -341,7 +341,6 @@ const STORE_METRICS: readonly MetricRow[] = [
       'Consistent reads that fell back to a local read.',
       (it) => it.fallbackReads,
     ],
-    ['tsunagi_store_dropped_total', 'Invalid entries written by other programs.', (it) => it.dropped],
   ]),
   gauge('tsunagi_store_role', '1 for the current role of this node.', ['store', 'role'], ({ stores }) =>
     stores.map(({ name, role }): MetricSample => [{ store: name, role }, 1]),

@@ -268,7 +268,6 @@ export const storeCountFields = {
   computed: count,
   failed: count,
   conflicts: count,
-  dropped: count,
 }
 
 /** A BullMQ queue and the number of its jobs in each state. */

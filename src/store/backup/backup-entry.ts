@@ -91,7 +91,9 @@ function isTimestamp(value: unknown): value is number {
 }
 
 /** Groups entries into pages. An entry that exceeds a page's size gets its own page. No page is empty. */
-export async function* paginate(entries: AsyncIterable<BackupEntry>): AsyncGenerator<BackupEntry[], void, undefined> {
+export async function* paginate(
+  entries: AsyncIterable<BackupEntry> | Iterable<BackupEntry>,
+): AsyncGenerator<BackupEntry[], void, undefined> {
   let page: BackupEntry[] = []
   let length = 0
 

@@ -191,8 +191,6 @@ export interface EngineObserver {
   loader?(name: string | undefined): void
   /** The engine cannot acknowledge writes. Called with undefined when it recovers. */
   failed?(error: StoreError | undefined): void
-  /** Another application wrote data under this key that is not a valid store value. */
-  dropped?(key: string): void
 }
 
 /** Options of {@link StoreEngine.lease}. */
@@ -490,7 +488,7 @@ export interface StoreEngine {
   close(): Promise<void>
 }
 
-/** Creates the engine of a store. `mesh()`, `postgres()`, `redis()` and `nats()` return one. */
+/** Creates the engine of a store. `mesh()`, `postgres()` and `redis()` return one. */
 export interface EngineFactory {
   /** For logs and `inspect`, such as `mesh`. */
   readonly name: string

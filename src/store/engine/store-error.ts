@@ -14,7 +14,7 @@ import type { Version } from './version.ts'
  * | `ERR_COMPUTE_TIMEOUT` | computing the value took longer than `computeTimeout` |
  * | `ERR_STORE_DISK` | a disk is full, has failed or is stalled |
  * | `ERR_STORE_LOCKED` | another store, in this process or another, is using the `directory` |
- * | `ERR_STORE_REFUSED` | the loader rejected the write (for example, a function from an untrusted node), or the NATS server denied it |
+ * | `ERR_STORE_REFUSED` | the loader rejected the write (for example, a function from an untrusted node), or the server denied it |
  */
 export type StoreErrorCode = Extract<
   ErrorCode,

@@ -73,8 +73,6 @@ export interface StoreEvents {
   failed: [error: StoreError]
   /** The store can acknowledge writes again. */
   recovered: []
-  /** Another application wrote data under this key in the NATS bucket that is not a valid store value. */
-  dropped: [key: string]
   /** A stale value could not be recomputed. It is served until it expires. */
   'refresh-failed': [key: string, error: unknown]
   close: []
@@ -86,7 +84,6 @@ export type StoreEvent =
   | { readonly type: 'loader'; readonly name: string | undefined }
   | { readonly type: 'failed'; readonly error: StoreError }
   | { readonly type: 'recovered' }
-  | { readonly type: 'dropped'; readonly key: string }
   | { readonly type: 'refresh-failed'; readonly key: string; readonly error: unknown }
   | { readonly type: 'close' }
 
@@ -104,8 +101,6 @@ export interface StoreStats {
   readonly failed: number
   /** Values that were discarded after partitions. */
   readonly conflicts: number
-  /** Entries written by other applications that were ignored because they are not valid store values. */
-  readonly dropped: number
   /** Values that were evicted to make room. See the `maxEntries` option. */
   readonly evicted: number
   /** Consistent reads that used this node's copy unconfirmed, because the loader did not reply within `readTimeout`. */
@@ -138,7 +133,6 @@ export class StoreCore {
     computed: 0,
     failed: 0,
     conflicts: 0,
-    dropped: 0,
     evicted: 0,
     fallbackReads: 0,
   }

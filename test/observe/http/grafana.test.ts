@@ -95,7 +95,7 @@ describe('the Grafana dashboard', () => {
     )
     const left = [...metrics.keys()].filter((name) => !shown.has(name))
     // The dashboard leaves out these details.
-    expect(left).toEqual(['tsunagi_pubsub_retained_bytes', 'tsunagi_store_nodes', 'tsunagi_store_dropped_total'])
+    expect(left).toEqual(['tsunagi_pubsub_retained_bytes', 'tsunagi_store_nodes'])
   })
 
   it('never aggregates over different stores', () => {
@@ -113,10 +113,10 @@ describe('the Grafana dashboard', () => {
   })
 })
 
-it('exports the earlier of two expiry times with one subject, and counts a NATS server as a loader', () => {
+it('exports the earlier of two expiry times with one subject, and counts a database server as a loader', () => {
   const from = {
     certificates: [1000, 2000].map((expires) => ({ subject: '', of: 'own', expires })),
-    stores: [{ name: 'nats', role: 'follower', loader: undefined, capabilities: { loader: false } }],
+    stores: [{ name: 'postgres', role: 'follower', loader: undefined, capabilities: { loader: false } }],
   }
   const last = (metric: string) =>
     [...(METRIC_ROWS.find(({ name }) => name.includes(metric))?.samples(from as never) ?? [])].at(-1)?.[1]

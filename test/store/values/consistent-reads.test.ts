@@ -1,14 +1,10 @@
 /** @module-tag long */
 import { setImmediate } from 'node:timers/promises'
-import { connect } from '@nats-io/transport-node'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { nats } from '../../../src/engines/nats/store/index.ts'
+import { describe, expect, it } from 'vitest'
 import type { StartOptions } from '../../../src/start/tsunagi.ts'
 import type { Store, StoreOptions } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
-import { NatsServer } from '../../support/nats-server.ts'
 import { SlowPort } from '../../support/slow-network.ts'
-import { describeTools } from '../../support/tools.ts'
 
 const CONSISTENT = { consistent: true }
 /** Long enough that a loaded machine causes no fallback. */
@@ -150,64 +146,5 @@ describe('the `consistent` option', () => {
     await setImmediate()
     await stores.far.close()
     await read
-  })
-})
-
-describeTools('a consistent read on NATS', ['nats-server'], () => {
-  it('does not trust the state that an outdated replica reports', async () => {
-    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
-    await using cluster = await Cluster.create()
-    const connection = await connect({ servers: server.address, maxReconnectAttempts: -1 })
-    onTestFinished(() => connection.close())
-    const store = (await cluster.start('a')).store({ engine: nats({ connection }), ...LONG_READ_TIMEOUT })
-    await store.put('user', 'Ada', { timeout: 30_000 })
-
-    // Make the server look like one of three replicas.
-    const replica = { leader: 'a', hasQuorum: true }
-    const request = connection.request.bind(connection)
-    vi.spyOn(connection, 'request').mockImplementation(async (subject, ...rest) => {
-      if (subject.startsWith('$KV.') && !replica.hasQuorum) return new Promise(() => {})
-      const reply = await request(subject, ...rest)
-      if (!subject.includes('STREAM.INFO')) return reply
-      const info = reply.json<{ config: object }>()
-      const changed = { ...info, config: { ...info.config, num_replicas: 3 }, cluster: { leader: replica.leader } }
-      return Object.create(reply, { data: { value: Buffer.from(JSON.stringify(changed)) } })
-    })
-
-    expect(await store.get('user', { consistent: 'strict' })).toBe('Ada')
-    expect([[...store.keys()], store.stats.dropped]).toEqual([['user'], 0])
-    replica.hasQuorum = false
-    await expect(store.catchUp({ consistent: 'strict', timeout: 200 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
-    replica.leader = ''
-    expect(await store.catchUp()).toBe(false)
-  })
-
-  it('returns earlier writes, and falls back while the server does not respond', async () => {
-    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
-    await using network = await SlowPort.to(server.port, () => LATENCY_MS)
-    await using nearNetwork = await SlowPort.to(server.port, () => 0)
-    await using cluster = await Cluster.create()
-    const open = async (name: string, servers: string, options: StoreOptions): Promise<Store> => {
-      const store = (await cluster.start(name)).store({ engine: nats({ servers, storage: 'memory' }), ...options })
-      await store.ready({ timeout: 30_000 })
-      return store
-    }
-    const near = await open('near', `127.0.0.1:${nearNetwork.port}`, {})
-    const far = await open('far', `127.0.0.1:${network.port}`, LONG_READ_TIMEOUT)
-
-    await expectEarlierWrites([near], far)
-    await expectOwnPendingWrites(far)
-
-    await near.put('user', 'Ada')
-    // SIGSTOP would take effect too late: the server's other threads can still reply.
-    nearNetwork.pause()
-    expect(await near.get('user', CONSISTENT)).toBe('Ada')
-    expect(near.stats.fallbackReads).toBe(1)
-    await expect(near.get('user', { consistent: 'strict', timeout: 100 })).rejects.toMatchObject({
-      code: 'ERR_TIMEOUT',
-    })
-    await far.put('user', 'Grace')
-    nearNetwork.resume()
-    expect(await near.get('user', { consistent: 'strict' })).toBe('Grace')
   })
 })

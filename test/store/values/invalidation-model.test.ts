@@ -7,7 +7,7 @@ import type { Store, Values } from '../../../src/store/index.ts'
 import type { TestCluster } from '../../../src/testing/cluster.ts'
 import { Random } from '../../support/random.ts'
 import { seed } from '../../support/seed.ts'
-import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
+import { describeEveryEngine, type OpenStores } from '../every-engine.ts'
 import { DELETIONS } from '../stores.ts'
 
 /** Clusters per engine and event. Raise it for manual runs. */
@@ -122,4 +122,3 @@ function races(open: OpenStores): void {
 }
 
 describeEveryEngine('races between computations and deletions', races)
-describeNatsEngine('races between computations and deletions', races)

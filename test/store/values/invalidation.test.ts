@@ -7,14 +7,13 @@ import { Reads } from '../../../src/engines/database/reads.ts'
 import { PendingCalls } from '../../../src/engines/embedded/pending-calls.ts'
 import { Table } from '../../../src/engines/embedded/replication/log/table.ts'
 import { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
-import { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { Computations } from '../../../src/store/values/computations.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { HeldComputation } from '../../../src/testing/store-checks/trial.ts'
-import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
+import { describeEveryEngine, type OpenStores } from '../every-engine.ts'
 
 const STRICT = { consistent: 'strict' } as const
 
@@ -58,27 +57,6 @@ function failures(open: OpenStores): void {
 }
 
 describeEveryEngine('a computation that fails', failures)
-
-describeNatsEngine('invalidation', (open) => {
-  describe('by clear', () => clears(open))
-  describe('of a computation that fails', () => failures(open))
-
-  it('by take removes a result that is stored just before the lease would have ended', async () => {
-    await using scene = await open()
-    const [web, admin] = scene.stores
-    const page = new HeldComputation<string>()
-    const read = web.get('page', page.run)
-    await page.begun.promise
-
-    using _put = vi.spyOn(Bucket.prototype, 'put').mockImplementationOnce(async function (this: Bucket, ...args) {
-      page.value.resolve('old')
-      await read
-      return this.put(...args)
-    })
-    await admin.take('page')
-    expect(await admin.get('page', STRICT)).toBeUndefined()
-  })
-})
 
 describeEveryEngine('clear', (open) => {
   clears(open)

@@ -2,12 +2,10 @@
 import fc from 'fast-check'
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { nats } from '../../../src/engines/nats/store/index.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { type EngineFactory, mesh, type Store, type StoreOptions, type Values } from '../../../src/store/index.ts'
 import { Visits } from '../../engines/embedded/visits.ts'
 import { Cluster } from '../../support/cluster.ts'
-import { NatsServer } from '../../support/nats-server.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { seed } from '../../support/seed.ts'
 import { describeTools } from '../../support/tools.ts'
@@ -223,15 +221,6 @@ describe('a store with members and lag', () => {
 describe('a custom engine that ignores `keep`', () => {
   const memory = new MemoryCluster()
   keyCommands((cluster) => openOn(cluster, () => memory.factory()), { isExact: false })
-})
-
-describeTools('a store on NATS', ['nats-server'], () => {
-  let server: NatsServer
-  afterAll(() => server[Symbol.asyncDispose]())
-  keyCommands(async (cluster) => {
-    server = await NatsServer.start('jetstream: { store_dir: "js" }')
-    return openOn(cluster, () => nats({ servers: server.address, storage: 'memory' }))
-  })
 })
 
 describe('key commands', () => {

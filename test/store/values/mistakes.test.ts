@@ -13,7 +13,7 @@ import { warnAboutFrozenWrite } from '../../../src/store/engine/frozen-writes.ts
 import { deleteKey, noChange, type Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
+import { describeEveryEngine, type OpenStores } from '../every-engine.ts'
 
 vi.mock('../../../src/base/options.ts', { spy: true })
 vi.mock('../../../src/store/engine/frozen-writes.ts', { spy: true })
@@ -89,7 +89,6 @@ function frozenWrites(open: OpenStores): void {
 }
 
 describeEveryEngine('writing a frozen value back to its key', frozenWrites)
-describeNatsEngine('writing a frozen value back to its key', frozenWrites)
 
 it.each([
   ['is large', { text: 'x'.repeat(100_000) }, 0],

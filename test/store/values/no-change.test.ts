@@ -6,7 +6,7 @@ import { NO_VERSION } from '../../../src/store/engine/version.ts'
 import { deleteKey, noChange, type Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
+import { describeEveryEngine, type OpenStores } from '../every-engine.ts'
 import { MemoryCluster } from '../memory-engine.ts'
 
 const MISSING = { value: undefined, version: NO_VERSION, staleAt: undefined, expiresAt: undefined }
@@ -51,7 +51,6 @@ function onEachEngine(open: OpenStores): void {
 }
 
 describeEveryEngine('noChange', onEachEngine)
-describeNatsEngine('noChange', onEachEngine)
 
 describe('an update that returns noChange', () => {
   /** Two stores with the same table, whose engine has no `catchUp`. */

@@ -3,7 +3,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
-import { describeEveryEngine, describeNatsEngine, type OpenStores, openDefaultStores } from '../every-engine.ts'
+import { describeEveryEngine, type OpenStores, openDefaultStores } from '../every-engine.ts'
 
 /** Opens a store whose first node's updates lose for as long as the test wants, and collects that node's warnings. */
 async function openContended(open: OpenStores) {
@@ -40,7 +40,6 @@ function defineTests(open: OpenStores): void {
 }
 
 describeEveryEngine('an update that keeps losing', defineTests)
-describeNatsEngine('an update that keeps losing', defineTests)
 
 describe('an update that loses', () => {
   it('warns even if its function is too slow for other updates to wait for it', { timeout: 90_000 }, async () => {

@@ -14,7 +14,7 @@ const TONES: Readonly<Record<StoreNode['role'], Tone>> = {
 }
 
 const number = (
-  id: 'size' | 'computed' | 'stale' | 'failed' | 'conflicts' | 'dropped',
+  id: 'size' | 'computed' | 'stale' | 'failed' | 'conflicts',
   label: string,
   hint: string,
 ): Column<StoreNode> => ({
@@ -57,7 +57,6 @@ const COLUMNS: readonly Column<StoreNode>[] = [
   number('stale', 'Stale', 'Reads that returned a stale value'),
   number('failed', 'Failed', 'Computations that failed'),
   number('conflicts', 'Conflicts', 'Conflicting values discarded after a partition'),
-  number('dropped', 'Dropped', 'Invalid entries written by other programs'),
 ]
 
 /** The nodes that have the store open, with their roles. */
