@@ -48,7 +48,7 @@ const chunks = await bundle(
   [
     // Files that a module reads from the package directory when run from source are inlined into the build.
     replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),
-    replace('observe/report/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
+    replace('base/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
     replace('observe/http/page-files.ts', `export const pageFiles = ${JSON.stringify(pageFiles())}`),
   ],
 )

@@ -10,7 +10,7 @@ const { DATA_DIR, MEMBERS, NODE_NAME } = process.env
 const { FLY_APP_NAME } = process.env
 const peers = FLY_APP_NAME && `${FLY_APP_NAME}.internal`
 
-const node = await startNode({ cluster: { name: 'example', peers, imports: {} }, name: NODE_NAME })
+const node = await startNode({ cluster: { name: 'example', peers }, name: NODE_NAME })
 console.log(`${node.name} started`)
 node.on('nodeup', (name) => console.log(`+ ${name}`))
 node.on('nodedown', (name, { reason }) => console.log(`- ${name}: ${reason}`))

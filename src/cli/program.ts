@@ -1,5 +1,5 @@
 import { type Argument, Command } from 'commander'
-import { version } from '../observe/report/version.ts'
+import { version } from '../base/version.ts'
 import { createCommands } from './commands.ts'
 import { COMPLETE, MEMBER } from './hidden-commands.ts'
 import { UsageError } from './usage-error.ts'

@@ -3,7 +3,7 @@ import type { Clock } from '../base/clock.ts'
 import { describe } from '../base/errors.ts'
 import { inDialOrder } from '../base/node-name.ts'
 import { abortable, withTimeout } from '../base/wait.ts'
-import { type PeerIntent, TOPOLOGY_INTEREST } from '../erlang/peers/clusters.ts'
+import type { PeerIntent } from '../erlang/peers/clusters.ts'
 import type { Atom } from '../erlang/term/index.ts'
 import type { LinkObserver, NodeInternals } from '../node/node-internals.ts'
 import type { FoundNode } from './strategy.ts'
@@ -77,7 +77,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   constructor(internals: NodeInternals, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
     this.#internals = internals
     this.#settings = settings
-    this.#owner = TOPOLOGY_INTEREST + topology
+    this.#owner = `topology:${topology}`
     this.#reports = reports
     this.#stopObserving = internals.follow(this)
     internals.filterLearned(this.#owner, settings.accepts)

@@ -1,12 +1,8 @@
-// The discovery settings of gen_cluster and KantanCluster. Unlike libcluster's, they are read leniently: a setting that
-// cannot be used is logged and listed as ignored, because files with such settings have always loaded.
-import { OptionError } from '../base/errors.ts'
-import { stderrLogger } from '../base/logger.ts'
+// The discovery settings of gen_cluster and KantanCluster.
 import { dns, dnsSrv, epmd, localEpmd, staticNodes } from '../cluster/index.ts'
 import { isAtom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { StartOptions } from '../start/tsunagi.ts'
-import { checkStartOptions } from '../start/tsunagi-node.ts'
-import { ConfigError } from './config-error.ts'
+import { withSource } from './config-error.ts'
 import { libclusterTopologies, type LibclusterTopology as TopologyOptions } from './libcluster.ts'
 import { Setting, Settings } from './setting.ts'
 
@@ -27,19 +23,13 @@ const LOOKUP_MARGIN_MS = 1000
 /**
  * Converts one library's section to options, and lists the settings that it leaves out. These always include the name
  * and the cookie, which are the BEAM node's own.
+ *
+ * @throws ConfigError
  */
 export function libraryDiscovery(library: string, section: Settings): { options: StartOptions; ignored: string[] } {
   const [settings, unused] = [new Settings(section), [] as Setting[]]
-  try {
-    const options = READERS[library]?.(settings, unused) ?? {}
-    checkStartOptions(options)
-    return { options, ignored: pathsOf([...unused, ...settings.values()]) }
-  } catch (error) {
-    if (!(error instanceof ConfigError || error instanceof OptionError)) throw error
-    // Nobody may read `ignored`, and a node without discovery would wait for its peers in silence.
-    stderrLogger.warn({ library }, `the settings of ${library} were ignored, so they find no nodes: ${error.message}`)
-    return { options: {}, ignored: pathsOf(section.values()) }
-  }
+  const options = READERS[library]?.(settings, unused) ?? {}
+  return { options, ignored: pathsOf([...unused, ...settings.values()]) }
 }
 
 export function pathsOf(settings: Iterable<Setting>): string[] {
@@ -65,7 +55,8 @@ function readGenCluster(settings: Settings, unused: Setting[]): StartOptions {
   const discovery = settings.take('discovery')
   if (discovery === undefined) return {}
   const interval = settings.take('refresh_interval_ms')?.time('milliseconds')
-  const topology = { ...toTopology(discovery, unused), ...(interval !== undefined && { interval }) }
+  const found = withSource(discovery.source, () => toTopology(discovery, unused), discovery.path)
+  const topology = { ...found, ...(interval !== undefined && { interval }) }
   return { topologies: { [TOPOLOGY_NAME]: topology } }
 }
 

@@ -96,15 +96,8 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
 }
 
 function readParameters(application: string, parameters: Setting): Settings {
-  if (application === 'kernel' || application === 'libcluster') return parameters.parameters()
   // Other applications can have parameters in any format.
-  if (!LIBRARIES.includes(application)) return new Settings()
-  try {
-    return parameters.parameters()
-  } catch {
-    // No reader takes this key, so the whole section is reported as ignored.
-    return new Settings([['', parameters]])
-  }
+  return ['kernel', 'libcluster', ...LIBRARIES].includes(application) ? parameters.parameters() : new Settings()
 }
 
 /** Looks in the folder of the including file, then in the working directory. Source: OTP's `application_controller`. */

@@ -1,5 +1,6 @@
 import { boolean, integer, rejectUnknownOptions } from '../base/options.ts'
 import type { InitialDiscovery } from './initial-discovery.ts'
+import type { VersionGate } from './version-gate.ts'
 
 /** Options for `node.isReady()`. */
 export interface ReadinessOptions {
@@ -26,7 +27,7 @@ export interface ReadinessSource {
   readonly hasCaughtUp: boolean
   /** The peers and topologies that must answer before it can catch up. */
   readonly awaited?: readonly string[]
-  /** Why `bootstrap: 'strict'` keeps it from starting, and the way out. */
+  /** Why it must not start, such as a doubt under `bootstrap: 'strict'`, and the way out. */
   readonly bootstrapProblem?: string | undefined
   /** Whether it has acknowledged a write that a merge could discard. */
   readonly hasMergeableWrites?: boolean
@@ -34,9 +35,15 @@ export interface ReadinessSource {
   readonly quorumProblem?: string | undefined
 }
 
+interface ReadinessInputs {
+  readonly initialDiscovery: InitialDiscovery
+  readonly readiness: Iterable<ReadinessSource>
+  readonly versionGate: VersionGate
+}
+
 /** Explains why a node is not ready. Undefined if it is. @throws OptionError */
 export function unreadyReason(
-  { initialDiscovery, readiness }: { initialDiscovery: InitialDiscovery; readiness: Iterable<ReadinessSource> },
+  { initialDiscovery, readiness, versionGate }: ReadinessInputs,
   { connected, isLeaving }: { readonly connected: number; readonly isLeaving: boolean },
   options: ReadinessOptions,
 ): string | undefined {
@@ -46,6 +53,8 @@ export function unreadyReason(
   boolean(quorum, 'quorum')
 
   if (isLeaving) return 'the node is leaving'
+  const { startupProblem } = versionGate
+  if (startupProblem !== undefined) return `the node is waiting: ${startupProblem}`
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
   for (const { bootstrapProblem, description } of readiness) {
     if (bootstrapProblem !== undefined) return `${description} is waiting: ${bootstrapProblem}`

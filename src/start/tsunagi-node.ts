@@ -205,13 +205,15 @@ export class TsunagiNode extends LocalNode {
         node.#reloads = new ReloadDetector(node.name, cluster?.name, internalsOf(node))
         node.services.modules.reloads = node.#reloads
       }
-      if (dashboard !== undefined) {
+      const open = async (): Promise<void> => {
+        // A store that opened first would conclude that its node is alone, and the dashboard would report ready without it.
+        if (cluster !== undefined) await node.#join(cluster)
+        if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
+        if (dashboard === undefined) return
         const { openDashboard } = await import('../observe/dashboard.ts')
         node.#dashboard = await openDashboard(node, dashboard)
       }
-      // Nothing may be awaited between these two steps, or the store would conclude that its node is alone.
-      if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
-      if (cluster !== undefined) await node.holdEvents(node.#join(cluster))
+      await (cluster === undefined ? open() : node.holdEvents(open()))
       return node
     } catch (error) {
       await node.close()
@@ -459,7 +461,6 @@ export class TsunagiNode extends LocalNode {
     internalsOf(this).closeFirst(addNamedNode(this, cluster.name))
     reportOtherCheckout(internalsOf(this), cluster)
     const { clock, epmd, logger } = internalsOf(this)
-    if (cluster.warning !== undefined) logger.warn({ cluster: cluster.name }, cluster.warning)
     // Without EPMD, the name only keeps the cluster apart from others, and `connectTo` or a topology finds its nodes.
     if (epmd === undefined) return void (await this.discovered({ timeout: FIRST_LOOKUP_TIMEOUT_MS }))
 

@@ -142,7 +142,7 @@ it.each<[unknown, RegExp]>([
   ['', /^cluster: expected a name/],
   ['my shop', /^cluster: expected a name/],
   [5, /^cluster: expected a name such as "shop"/],
-  [{ name: 'shop', peers: ['a@b'] }, /^cluster\.peers: expected host names/],
+  [{ name: 'shop', peers: ['a@b'] }, /^cluster\.peers: entry 1 is a node name/],
   [{ name: 'shop', host: 'x' }, /^cluster\.host/],
 ])('rejects %j', async (cluster, message) => {
   await expect(start({ cluster } as StartOptions)).rejects.toThrow(message)

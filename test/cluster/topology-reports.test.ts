@@ -84,7 +84,7 @@ describe('the events of a topology', () => {
     script.answers = [C, D]
     await stage.pass(5000)
     expect(stage.topology.state).toBe('paused')
-    expect(stage.host.wanted).toEqual([C, D])
+    expect(stage.topology.nodes()).toEqual([C, D])
     expect(stage.count('found') + stage.count('lost')).toBe(6)
     expect(stage.count('discovery-failed')).toBe(0)
   })

@@ -200,7 +200,7 @@ describe('a topology', () => {
     expect(stage.host.clock.pending).toBe(0)
     await stage.pass(60_000)
     expect(script.asked).toBe(1)
-    expect(stage.host.wanted).toEqual([A])
+    expect(stage.host.wanted).toEqual([])
     script.answers = [A, B]
     expect((await stage.topology.runOnce()).found).toEqual([A, B])
     expect(stage.topology.state).toBe('paused')
@@ -212,6 +212,17 @@ describe('a topology', () => {
     await stage.pass(5000)
     expect(script.asked).toBe(4)
     expect(stage.types().filter((type) => type === 'paused' || type === 'resumed')).toEqual(['paused', 'resumed'])
+  })
+
+  it('reconnects to its nodes when it resumes, even if the lookup fails', async () => {
+    const script = new Script(A)
+    const stage = new Stage({ strategy: script.strategy })
+    await settle()
+    stage.topology.pause()
+    script.answers = new Error('no DNS')
+    stage.topology.resume()
+    await settle()
+    expect([stage.host.wanted, stage.count('discovery-failed')]).toEqual([[A], 1])
   })
 
   it('resumes on a refresh', async () => {

@@ -1,13 +1,11 @@
 /** @module-tag isolated */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
-import { stderrLogger } from '../../src/base/logger.ts'
 import { dns, dnsSrv } from '../../src/cluster/strategies/dns.ts'
 import { loadConfig } from '../../src/config/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { Folder } from './folder.ts'
 
 vi.mock(import('../../src/cluster/strategies/dns.ts'), { spy: true })
-const warn = vi.spyOn(stderrLogger, 'warn').mockImplementation(() => {})
 beforeEach(() => void vi.clearAllMocks())
 
 async function load(sections: string, env: Record<string, string> = {}) {
@@ -41,20 +39,6 @@ describe("gen_cluster's section of a sys.config", () => {
     expect(dnsSrv).toHaveBeenCalledWith({ query: 'app.test', types: ['A'] })
   })
 
-  it('logs why it is left out', async () => {
-    await genCluster(`${STATIC}, {refresh_interval_ms, soon}`)
-    expect(warn).toHaveBeenCalledWith(
-      { library: 'gen_cluster' },
-      expect.stringContaining('refresh_interval_ms: expected'),
-    )
-  })
-
-  it('keeps its interval, and gives a lookup more time than its DNS query', async () => {
-    const discovery = '{discovery, {dns, #{domain => "app.test", lookup_timeout => 8000}}}'
-    const { options } = await genCluster(`${discovery}, {refresh_interval_ms, infinity}, {dist, {gc_dist_erl, []}}`)
-    expect(options.topologies?.['sys.config']).toMatchObject({ interval: Number.POSITIVE_INFINITY, timeout: 9000 })
-  })
-
   it('lists the settings that it does not know, at any depth', async () => {
     const { options, ignored } = await genCluster(
       '{discovery, {dns, #{domain => "a.test", lookup_opts => []}}}, {x, 1}',
@@ -64,17 +48,19 @@ describe("gen_cluster's section of a sys.config", () => {
   })
 
   it.each([
-    ['{discovery, {my_discovery, []}}', ['gen_cluster.discovery']],
-    ['{discovery, {dns, #{}}}', ['gen_cluster.discovery']],
-    ['{discovery, {dns, [{domain, "app.test"}]}}', ['gen_cluster.discovery']],
-    ['{discovery, static}', ['gen_cluster.discovery']],
-    [`${STATIC}, {dist, {my_partisan, []}}`, ['gen_cluster.discovery', 'gen_cluster.dist']],
-    [`${STATIC}, {refresh_interval_ms, 0}`, ['gen_cluster.discovery', 'gen_cluster.refresh_interval_ms']],
-    [`${STATIC}, ${STATIC}`, ['gen_cluster']],
-    ['not_a_parameter', ['gen_cluster']],
-  ])('is left out and listed if it is %s', async (parameters, ignored) => {
-    const config = await genCluster(parameters)
-    expect([config.options, config.ignored]).toEqual([{ visible: true }, ignored])
+    '{discovery, {my_discovery, []}}',
+    '{discovery, {dns, #{}}}',
+    '{discovery, {dns, [{domain, "app.test"}]}}',
+    '{discovery, static}',
+    `${STATIC}, {dist, {my_partisan, []}}`,
+    `${STATIC}, {refresh_interval_ms, 0}`,
+    `${STATIC}, ${STATIC}`,
+    'not_a_parameter',
+  ])('is rejected if it is %s', async (parameters) => {
+    await expect(genCluster(parameters)).rejects.toMatchObject({
+      code: 'ERR_CONFIG',
+      message: expect.stringContaining('gen_cluster'),
+    })
   })
 
   it('connects the node', async () => {

@@ -1,4 +1,5 @@
 import { describe, expect, it, vi } from 'vitest'
+import { Callbacks } from '../../src/base/events.ts'
 import { PeerHealth } from '../../src/base/peer-health.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { ourFlags } from '../../src/erlang/link/flags.ts'
@@ -22,7 +23,7 @@ function startingNode() {
     isLearning: false,
     peers: { connectors: [] as object[], links: [] },
     options: { clock },
-    clusters: { isForeign: () => false, isDeciding: () => false },
+    clusters: { isForeign: () => false, changed: new Callbacks() },
     health: new PeerHealth(clock, ping),
   }
   const discovery = new InitialDiscovery(core as unknown as NodeCore)
@@ -122,7 +123,7 @@ describe('the list of open questions', () => {
     }
   })
 
-  it('lets a busy node delay discovered() and readiness by 2 s, the cluster rule by 4 s, and fallbacks by 35 s', async () => {
+  it('lets a busy node delay discovered() and readiness by 2 s', async () => {
     const { clock, discovery, know } = startingNode()
     know({ isUnresponsive: true })
     const onExplored = vi.fn()
@@ -132,9 +133,7 @@ describe('the list of open questions', () => {
     for (const at of [400, 800, 1200, 1600, 1900, 2000, 3999, 4000, 34_999, 35_000]) {
       clock.advance(at - clock.now())
       await settle()
-      const results = [onExplored.mock.calls.length > 0, !discovery.isSearching, discovery.hasMetCluster]
-      expect(discovery.mayFindPeers).toBe(at < 2000)
-      expect(results).toEqual([at >= 2000, at >= 4000, at >= 35_000])
+      expect([onExplored.mock.calls.length > 0, discovery.mayFindPeers]).toEqual([at >= 2000, at < 2000])
     }
   })
 })

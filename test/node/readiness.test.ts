@@ -18,7 +18,7 @@ function reasonIn({
 }: Situation): string | undefined {
   const readiness = [{ description: 'the store', needsQuorum: false, hasCaughtUp: true, ...store }]
   return unreadyReason(
-    { initialDiscovery: discovery as InitialDiscovery, readiness },
+    { initialDiscovery: discovery as InitialDiscovery, readiness, versionGate: {} },
     { connected, isLeaving },
     options,
   )

@@ -102,6 +102,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #capacity: Capacity
   readonly #quota: DiskQuota
   readonly #unregister: () => void
+  #stopWaitingForGate: (() => void) | undefined
   #isFlushDue = false
   /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
@@ -170,8 +171,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     })
 
     try {
-      if (this.#storage === undefined) this.#join()
-      else this.#storage.open()
+      this.#open()
     } catch (error) {
       this.#capacity.close()
       this.#channel.close()
@@ -323,6 +323,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   async #close(): Promise<void> {
     const { clock, host } = this.#context
     this.#unregister()
+    this.#stopWaitingForGate?.()
     internalsOf(host).readiness.delete(this)
     const now = clock.now()
     this.#lifecycle.close(now, now + internalsOf(host).shutdown.confirmMs)
@@ -344,6 +345,21 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#readIndex.close(this.#closedError())
     this.#channel.close()
     await this.#storage?.close()
+  }
+
+  /** Opens the directory, if any, once the node has found no incompatible peer. */
+  #open(): void {
+    const { clock, host } = this.#context
+    const { versionGate } = internalsOf(host)
+    const open = (isLate: boolean): void => (this.#storage === undefined ? this.#join() : this.#storage.open(isLate))
+    // Such a store has no files to change, and waits for the same peers before it leads.
+    const waitsAnyway = this.#storage === undefined && !this.needsQuorum
+    if (waitsAnyway || versionGate.isOpen) return open(false)
+
+    this.#stopWaitingForGate = versionGate.wait(
+      () => open(true),
+      (problem) => this.#lifecycle.directoryPending(problem, problem ? 'version' : 'loading', clock.now()),
+    )
   }
 
   /** Joins the other nodes. */
@@ -371,7 +387,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   #lifecycleHost(): LifecycleHost {
-    const { clock: nodeClock, initialDiscovery, shutdown } = internalsOf(this.#context.host)
+    const { clock: nodeClock, clusters, initialDiscovery, shutdown, versionGate } = internalsOf(this.#context.host)
     const { clock } = this.#context
     // The clocks differ only in tests: see `FakeTime.heartbeats`.
     const toNodeTime = (time: number): number => (clock === nodeClock ? time : time - clock.now() + nodeClock.now())
@@ -381,6 +397,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
       bootstrap: initialDiscovery.bootstrap,
+      startProblem: () => versionGate.problem ?? clusters.namingProblem,
       openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#wake),
       announceClose: () => this.#storage?.announceClose(),
     }

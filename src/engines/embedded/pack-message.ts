@@ -183,7 +183,7 @@ const request: Format<Request> = (io, given) => {
 }
 
 /** Whether a request has the flag `KEEPS_EXPIRY`, which 0.7.0 rejects. */
-export function keepsExpiry({ operation }: Request): boolean {
+function keepsExpiry({ operation }: Request): boolean {
   return operation.kind === 'increment' && operation.keepsExpiry === true
 }
 

@@ -24,7 +24,7 @@ const MAX_RECHECK_MS = 3_600_000
 /**
  * Returns the node's final name, and the addresses to listen on. Peers on other machines use the first address.
  *
- * @throws TsunagiError `ERR_LISTEN` if a fixed name has no address
+ * @throws TsunagiError `ERR_LISTEN` if a fixed name has no address, or see {@link addressForPeers}
  */
 export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ name: NodeName; addresses: string[] }> {
   const { hasRandomName, listen, name, network, peerHosts } = options
@@ -43,10 +43,32 @@ export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ n
   const remote = await hostsBeyondLoopback(peerHosts, name)
   if (remote.length === 0) return resolved.length === 0 ? movedTo('localhost') : { name, addresses: resolved }
 
-  const address = await ownAddress(remote)
+  const address = await addressForPeers(remote, options)
   // If the name has a host name, keep it, because a short name cannot contain an address. Keep listening on loopback
   // too, because nodes on this machine resolve the name to it.
   return isLoopbackHost(name.host) ? movedTo(address) : { name, addresses: [...new Set([address, ...resolved])] }
+}
+
+/**
+ * Returns the address for a generated name. A node never changes its name, so one that took a loopback name before its
+ * network was up would run alone forever, with its own data and locks.
+ *
+ * @throws TsunagiError `ERR_LISTEN` if a peer may be on another machine, and this machine has only loopback
+ */
+export async function addressForPeers(hosts: readonly string[], { listen }: ResolvedNodeOptions): Promise<string> {
+  const address = await ownAddress(hosts)
+  if (!isLoopbackHost(address) || listen === false || listen.host !== undefined) return address
+
+  // A database's host can be the directory of a Unix socket.
+  const named = hosts.filter((host) => !host.startsWith('/'))
+  const unknown: string[] = []
+  const remote = await hostsBeyondLoopback(named, checkNodeName('node@127.0.0.1', 'name'), (it) => unknown.push(it))
+  const [peer] = [...remote, ...unknown]
+  if (peer === undefined) return address
+
+  const reason = `this machine has only a loopback address, so the peer ${peer} could not connect to this node`
+  const advice = 'start the node again once the network is up, or set listen.host to 127.0.0.1 to stay on loopback'
+  throw new TsunagiError('ERR_LISTEN', `${reason}: ${advice}`)
 }
 
 async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOptions): Promise<string[]> {

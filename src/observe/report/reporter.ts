@@ -8,6 +8,7 @@ import { readMemoryUsage } from '../../base/heap.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
+import { version } from '../../base/version.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import { isInDeployGrace } from '../../cluster/topology-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
@@ -51,7 +52,6 @@ import {
 } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import type { ResourceUsage } from './resource-usage.ts'
-import { version } from './version.ts'
 import { getVitals, isUnhealthyStore } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */

@@ -1,8 +1,8 @@
 import { isCliNode } from '../../base/node-name.ts'
+import { version } from '../../base/version.ts'
 import type { ClusterModel, OddPairDetector } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 import type { KnownPubSub } from '../model/known-reports.ts'
-import { version } from '../report/version.ts'
 import type { StoreReport } from '../schema/report.ts'
 import type {
   Busiest,

@@ -15,21 +15,17 @@ function setUp() {
   const events: string[] = []
   const record = (event: string) => () => void events.push(event)
   const state = { isMember: true, shares: true, wasPaused: false }
-  const [reportSeparateStore, sendToName, warn] = [vi.fn(), vi.fn(), vi.fn()]
+  const [sendToName, warn] = [vi.fn(), vi.fn()]
   const serve = vi.fn().mockReturnValue({ end: record('ended') })
   const followCluster = vi.fn().mockReturnValue(record('unsubscribed'))
   const serviceHost = {
     serve,
     followCluster,
-    follow: () => record('unsubscribed'),
     lostWhileFrozen: record('lost while frozen'),
     linkTo: () => ({ send: { sendToName }, featureValue: () => undefined }),
     clusters: {
       isMember: () => state.isMember,
-      isApartByDefault: () => !state.shares,
-      reportSeparateStore,
       shares: () => state.shares,
-      changed: { add: () => record('unsubscribed') },
     },
   }
   const context = {
@@ -50,7 +46,7 @@ function setUp() {
   channel.join()
   const receive = (message: unknown) => serve.mock.lastCall?.[2](message, B)
   const leave = () => followCluster.mock.lastCall?.[0].left(B)
-  return { channel, clock, events, leave, peers, receive, reportSeparateStore, sendToName, state, warn }
+  return { channel, clock, events, leave, peers, receive, sendToName, state, warn }
 }
 
 it.each([true, false])('a peer that has missed a message is down for a heartbeat (still connected: %s)', (isMember) => {
@@ -72,7 +68,7 @@ it('messages are exchanged only within the cluster, and unknown kinds are ignore
   channel.send('b', MESSAGE)
   for (const kind of ['full', 'quota'] as const) channel.sendNotice('b', kind, new Uint8Array())
   const messages = sendToName.mock.calls.map(([, , message]) => message)
-  messages.push(tuple(STORE_TAG, 2, new Uint8Array()))
+  messages.push(tuple(STORE_TAG, 1, new Uint8Array()))
 
   for (const isMember of [true, false]) {
     state.isMember = isMember
@@ -87,7 +83,7 @@ it('messages are exchanged only within the cluster, and unknown kinds are ignore
 it('a peer that sends invalid messages is excluded, with one warning per connection', () => {
   const { channel, events, leave, receive, warn } = setUp()
   for (let connection = 1; connection <= 2; connection++) {
-    for (let i = 0; i < 2; i++) receive(tuple(STORE_TAG, 1, Buffer.from([255])))
+    for (let i = 0; i < 2; i++) receive(tuple(STORE_TAG, 2, Buffer.from([255])))
     expect([channel.excluded.has('b'), warn.mock.calls.length]).toEqual([true, connection])
     leave()
     expect([channel.excluded.size, events.splice(0)]).toEqual([0, ['down', 'down', 'down']])
@@ -106,7 +102,7 @@ it('a node reports a peer that it lost while paused, if that peer had the store 
 it('a closed channel has ended its subscriptions and its process', () => {
   const { channel, events } = setUp()
   channel.close()
-  expect(events).toEqual(['unsubscribed', 'unsubscribed', 'unsubscribed', 'ended'])
+  expect(events).toEqual(['unsubscribed', 'ended'])
 })
 
 it('a peer that announces another engine is excluded, and other messages do not readmit it', () => {
@@ -115,12 +111,4 @@ it('a peer that announces another engine is excluded, and other messages do not 
   channel.send('b', MESSAGE)
   receive(sendToName.mock.lastCall?.[2])
   expect(channel.excluded.get('b')).toContain('redis')
-})
-
-it('a store of the same name in another cluster is reported, and is answered only if it asks', () => {
-  const { receive, reportSeparateStore, sendToName, state } = setUp()
-  state.shares = false
-  for (const wantsReply of [true, false]) receive(tuple(STORE_TAG, atom('apart'), wantsReply))
-  expect(reportSeparateStore).toHaveBeenCalledWith('b', 'shop')
-  expect(sendToName.mock.calls.map(([, , message]) => message[2])).toEqual([false])
 })

@@ -95,10 +95,11 @@ export class Storage {
   /**
    * Loads the directory, asynchronously if it is locked or large.
    *
+   * @param isLate whether the caller that opened the store has returned, so that an error is reported and retried
    * @throws StoreError `ERR_STORE_LOCKED`, `ERR_STORE_DISK`; a file system error
    */
-  open(): void {
-    this.#attempt(false)
+  open(isLate = false): void {
+    this.#attempt(isLate)
   }
 
   /** Reads the rest of this process's directory now. Returns false if it was not being read. */

@@ -1,7 +1,7 @@
 import type { Logger } from '../../../base/logger.ts'
 import { wallClock } from '../../../base/timers.ts'
 
-/** Followed by the time at which the hello was sent, in seconds since 1970. Earlier versions ignore it. */
+/** Followed by the time at which the hello was sent, in seconds since 1970. */
 export const TIME_FEATURE = 'time:'
 const MAX_SKEW_MS = 60_000
 

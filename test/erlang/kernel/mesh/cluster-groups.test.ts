@@ -1,85 +1,22 @@
 import { expect, it } from 'vitest'
-import { Callbacks } from '../../../../src/base/events.ts'
 import { ClusterGroups, type Fact } from '../../../../src/erlang/kernel/mesh/cluster-groups.ts'
+import { Clusters } from '../../../../src/erlang/peers/clusters.ts'
 import type { NodeCore } from '../../../../src/erlang/peers/node-core.ts'
-import { FakeClock } from '../../../../src/testing/fake-clock.ts'
-import { LogBook } from '../../process/network.ts'
 
-const PRICING: Fact = ['module:pricing', '']
-
-/** A node of the cluster `own`. Peers are named `node@cluster`, and the node `old` is outdated. */
-function setUp(imports?: Record<string, string>) {
-  const [clock, logger] = [new FakeClock(), new LogBook()]
-  const clusterOf = (peer: string): string => peer.replace(/.*@/, '')
-  const clusters = {
-    changed: new Callbacks(),
-    shares: (peer: string) => clusterOf(peer) === 'own',
-    isForeign: (peer: string) => clusterOf(peer) !== 'own',
-    isOutdated: (peer: string) => peer.startsWith('old@'),
-    describe: clusterOf,
-    links: {
-      tags: ['own'],
-      isNamed: true,
-      includes: (tag: string) => tag === 'own',
-      peer: (peer: string) => ({ affiliation: { tags: [clusterOf(peer)] } }),
-    },
-  }
-  const options = { clock, logger, imports: imports && new Map(Object.entries(imports)) }
-  return { clock, logger, groups: new ClusterGroups({ clusters, options } as unknown as NodeCore) }
+/** A node of the cluster `own`. Peers are named `node@cluster`, and the node `old` runs 1.x. */
+function setUp(imports: Record<string, string> = {}) {
+  const options = { cluster: 'own', name: { full: 'self@own' }, imports: new Map(Object.entries(imports)) }
+  const clusters = new Clusters(options, {})
+  for (const peer of ['a@own', 'a@shop', 'old@shop', 'a@blog'])
+    clusters.greeted(peer, { protocol: peer.startsWith('old@') ? 1 : 2, version: '', tag: peer.replace(/.*@/, '') })
+  return { groups: new ClusterGroups({ clusters, options } as unknown as NodeCore) }
 }
 
-it('another cluster provides a missing module once discovery is over, and only until this cluster does', () => {
-  const { clock, groups, logger } = setUp()
-  const usesLater = (): boolean => {
-    clock.advance(1000)
-    return groups.uses('a@shop', 'module', 'pricing')
-  }
-  groups.receive('a@shop', [PRICING])
-  groups.receive('a@blog', [])
-  groups.isDiscovered = () => false
-  groups.searchOtherClusters('module', 'pricing')
-  expect(usesLater()).toBe(false)
-  expect(groups.explainUnused('module', 'pricing')).toContain('a@shop does not count')
-
-  groups.isDiscovered = () => true
-  expect(usesLater()).toBe(true)
-  groups.searchOtherClusters('module', 'pricing')
-  expect([usesLater(), logger.messages('warn').length, groups.explainUnused('module', 'pricing')]).toEqual([
-    true,
-    1,
-    '',
-  ])
-  groups.receive('b@own', [PRICING])
-  groups.disconnected('b@own')
-  groups.searchOtherClusters('module', 'pricing')
-  expect(usesLater()).toBe(false)
-})
-
-it('no cluster is chosen while two of them provide a module', () => {
-  const { clock, groups } = setUp()
-  for (const peer of ['a@shop', 'a@blog']) groups.receive(peer, [PRICING])
-  groups.searchOtherClusters('module', 'pricing')
-  clock.advance(1000)
+it('another cluster does not provide a module that is not imported', () => {
+  const { groups } = setUp()
+  groups.receive('a@shop', [['module:pricing', '']])
   expect(groups.uses('a@shop', 'module', 'pricing')).toBe(false)
-  groups.disconnected('a@blog')
-  clock.advance(1000)
-  expect(groups.uses('a@shop', 'module', 'pricing')).toBe(true)
-})
-
-it.each<[string, (groups: ClusterGroups) => void, Record<string, string>?]>([
-  ['the node has imports', () => {}, {}],
-  ['the node provides it', (groups) => groups.provide('module', 'pricing')],
-  ['a member remembers a provider', (groups) => groups.receive('b@own', [['once module:pricing', '']])],
-  ['another cluster remembers a provider here', (groups) => groups.receive('b@blog', [['once module:pricing', '']])],
-  ['the node has closed', (groups) => groups.close()],
-])('no other cluster is chosen for a module if %s', (_, prepare, imports) => {
-  const { clock, groups } = setUp(imports)
-  groups.receive('a@shop', [PRICING])
-  groups.searchOtherClusters('module', 'pricing')
-  prepare(groups)
-  expect(groups.uses('a@shop', 'module', 'pricing')).toBe(false)
-  clock.advance(1000)
-  expect(groups.uses('a@shop', 'module', 'pricing')).toBe(false)
+  expect(groups.explainUnused('module', 'pricing')).toMatch(/a@shop does not count.*cluster\.imports/)
 })
 
 it('an import adds a cluster for a module, replaces this cluster for an actor class, and never applies to a service', () => {
@@ -121,23 +58,10 @@ it("the default groups of integrations stay within a cluster, and other groups d
   expect([shownTo('a@own'), shownTo('a@shop')]).toEqual([all, all.slice(-2)])
 })
 
-it('a fact is announced when it changes, and a cluster hears only of its own former providers', () => {
+it('a fact is announced when it changes', () => {
   const { groups } = setUp()
   const declared: Fact[] = []
   groups.onDeclared = (facts) => declared.push(...facts)
   for (const id of ['first', 'first', 'second']) groups.setStoreId('main', id)
   expect(declared.map(([, id]) => id)).toEqual(['first', 'second'])
-
-  groups.receive('a@shop', [PRICING])
-  groups.receive('b@own', [['module:users', '']])
-  const remembered = (tag: string | undefined) =>
-    groups
-      .factsFor(tag)
-      .map(([key]) => key)
-      .slice(1)
-  expect(['shop', 'own', undefined].map(remembered)).toEqual([
-    ['once module:pricing'],
-    ['once module:users'],
-    ['once module:users'],
-  ])
 })

@@ -48,7 +48,7 @@ async function settle(): Promise<void> {
 }
 
 function serve(node: FakeNode, peers: FakeNode[], events: PgEvent[] = []): ScopeServer {
-  const server = new ScopeServer(NAME, hostOf(node, peers), { shows: () => true, conceals: () => false })
+  const server = new ScopeServer(NAME, hostOf(node, peers), { shows: () => true })
   server.events = { changed: (list) => void events.push(...list), down() {} }
   return server
 }
@@ -59,7 +59,7 @@ describe('polling for a scope that a peer lacks', () => {
     const network = new FakeNetwork()
     const [a, b] = [network.node('a@host'), network.node('b@host')]
     const core = hostOf(a, [b], { ours })
-    const filter = { shows: () => true, conceals: () => false, changed: new Callbacks() } as unknown as ClusterGroups
+    const filter = { shows: () => true, changed: new Callbacks() } as unknown as ClusterGroups
     const registry = new PgScopeRegistry(core, filter, undefined)
     for (const link of core.peers.links) registry.up(link)
     a.clock.advance(ageMs)
