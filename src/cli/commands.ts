@@ -99,9 +99,7 @@ export function createCommands(): Command[] {
       .argument('<module...>', 'modules on a development node, such as MyApp.Accounts or :lists')
       .option('--out <file>', 'file to write (default: print the client)')
       .option('--check', 'write nothing, and exit with 1 if the file is out of date')
-      .option('--infer', 'infer types where there is no spec (default: on, unless the file was generated without)')
-      .option('--no-infer', 'use only specs')
-      .option('--upgrade', 'give an existing file the newer types that change how values are converted')
+      .option('--no-infer', 'use only specs, and infer no types from the code')
       .option('--verbose', 'list every function in the summary')
       .action(lazily(async () => (await import('./types.ts')).types))
       .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),

@@ -118,13 +118,13 @@ export interface DeclaredField {
   readonly hasNullableItems: boolean
   readonly isBigInteger: boolean
   /** Reads the declared type, for a field whose Ecto type says nothing. */
-  readonly read: (() => Promise<Shape>) | undefined
+  readonly read: () => Promise<Shape>
 }
 
 async function refine(column: Shape, declared: DeclaredField | undefined): Promise<Shape> {
   if (declared?.isBigInteger && isScalar(column, 'integer')) return scalar('bigInteger')
   const isUnknown = isScalar(column.kind === 'list' ? (column.items[0] ?? TERM) : column, 'term')
-  return (isUnknown && (await declared?.read?.())) || column
+  return (isUnknown && (await declared?.read())) || column
 }
 
 /**

@@ -103,21 +103,9 @@ export interface Signature {
   readonly isInferred: boolean
 }
 
-/** The generations of types that change how values are converted. An existing file advances only with `--upgrade`. */
-export const CONVERSIONS = {
-  original: 1,
-  /** Options, compared atoms, the specs of callees and custom Ecto types. */
-  arguments: 2,
-  /** The params of a record from `Ecto.build_assoc/3`. */
-  associations: 3,
-  latest: 3,
-} as const
-
 export interface GeneratorOptions {
   /** Whether to infer types from the code. */
   readonly infer: boolean
-  /** The newest of the {@link CONVERSIONS} to use. */
-  readonly conversions: number
   /** Whether to compare specs with the code. */
   readonly checkSpecs?: boolean
 }

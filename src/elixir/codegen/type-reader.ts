@@ -5,7 +5,6 @@ import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
 import { type DeclaredField, keepMapKeys, readSchemaFields } from './schemas.ts'
 import {
-  CONVERSIONS,
   compareText,
   type Declaration,
   type Field,
@@ -75,18 +74,11 @@ const isResultTag = (tag: string | undefined): tag is 'ok' | 'error' => tag === 
 export class TypeReader {
   readonly #introspection: Introspection
   readonly #declarations = new Map<string, Declaration>()
-  readonly #keepsMapKeys: boolean
   readonly options: GeneratorOptions
 
   constructor(introspection: Introspection, options: GeneratorOptions) {
     this.options = options
-    this.#keepsMapKeys = options.infer
     this.#introspection = introspection
-  }
-
-  /** Whether the client has opted in to a generation of conversions. */
-  converts(generation: keyof typeof CONVERSIONS): boolean {
-    return this.options.conversions >= CONVERSIONS[generation]
   }
 
   async read(form: AbstractForm, scope: Scope = NO_VARIABLES): Promise<Shape> {
@@ -114,8 +106,7 @@ export class TypeReader {
     const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => {
       const declared = await this.#declaredFields(module)
       const fields = await readSchemaFields(this.#introspection, module, declared, (it) => this.#named(it, 't', []))
-      const shape: Shape = { kind: 'struct', module, fields }
-      return this.#keepsMapKeys ? keepMapKeys(shape) : shape
+      return keepMapKeys({ kind: 'struct', module, fields })
     })
     return { kind: 'reference', target, items: [] }
   }
@@ -151,7 +142,7 @@ export class TypeReader {
         isNullable: members.some(({ form }) => allowsNil(form)),
         hasNullableItems: await this.#containsNil(members),
         isBigInteger: members.some(({ form }) => isBigInteger(form)),
-        read: this.converts('arguments') ? () => this.read(value) : undefined,
+        read: () => this.read(value),
       })
     }
     return declared
@@ -272,7 +263,7 @@ export class TypeReader {
   async #named(module: string, name: string, args: readonly Shape[]): Promise<Shape> {
     const qualified = `${moduleAlias(module)}.${name}`
     // Oban declares a job's args as `map()`, but they are the contents of a `:map` field, not params.
-    if (qualified === 'Oban.Job.args' && this.#keepsMapKeys) return keepMapKeys(dictionary(scalar('string'), TERM))
+    if (qualified === 'Oban.Job.args') return keepMapKeys(dictionary(scalar('string'), TERM))
     const known = KNOWN_TYPES.get(qualified)?.(args)
     if (known !== undefined) return known
     const schema = name === 't' && module.startsWith('Elixir.') ? await this.schema(module) : undefined

@@ -4,7 +4,7 @@ import { inferClauses } from '../../../src/elixir/codegen/inference/infer.ts'
 import { toValue, ValueTypes } from '../../../src/elixir/codegen/inference/value-types.ts'
 import { join, mapInOrder, mayOverlap, type Value, type Variant } from '../../../src/elixir/codegen/inference/values.ts'
 import { Introspection, type RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
-import { CONVERSIONS, isScalar, TERM } from '../../../src/elixir/codegen/shape.ts'
+import { isScalar, TERM } from '../../../src/elixir/codegen/shape.ts'
 import { guardScope, keepVariables, TypeReader } from '../../../src/elixir/codegen/type-reader.ts'
 
 function agree(inferred: Variant, specified: Variant): boolean {
@@ -22,10 +22,7 @@ function covers(inferred: Value, specified: Value): boolean {
 /** Infers each function as if it had no spec. `typed` counts those for which anything was inferred. */
 export async function compareWithSpecs(call: RemoteCall, modules: readonly string[]) {
   const introspection = new Introspection(call)
-  const types = new ValueTypes(
-    introspection,
-    new TypeReader(introspection, { infer: true, conversions: CONVERSIONS.latest }),
-  )
+  const types = new ValueTypes(introspection, new TypeReader(introspection, { infer: true }))
   const found = { typed: 0, contradictions: [] as string[] }
 
   for (const module of modules) {

@@ -4,7 +4,6 @@ import { fileURLToPath } from 'node:url'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
 import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
-import { CONVERSIONS } from '../../../src/elixir/codegen/shape.ts'
 import type { OtpNode } from '../../support/otp.ts'
 import type { TestNode } from '../../support/scene.ts'
 
@@ -38,13 +37,8 @@ export function remoteCall(node: TestNode, otp: OtpNode): RemoteCall {
 }
 
 /** Generates a client that imports Tsunagi's source, like those in `fixtures/`. */
-export async function generate(
-  call: RemoteCall,
-  modules: readonly string[],
-  infer = false,
-  conversions: number = CONVERSIONS.original,
-): Promise<string> {
-  return printClientFile(await readModules(call, modules, { infer, conversions }), { infer, conversions })
+export async function generate(call: RemoteCall, modules: readonly string[], infer = false): Promise<string> {
+  return printClientFile(await readModules(call, modules, { infer }))
     .replace("from 'tsunagi/elixir'", "from '../../../../src/elixir/client/index.ts'")
     .replace("from 'tsunagi/term'", "from '../../../../src/erlang/term/index.ts'")
 }

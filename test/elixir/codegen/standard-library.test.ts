@@ -6,7 +6,6 @@ import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
 import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
-import { CONVERSIONS } from '../../../src/elixir/codegen/shape.ts'
 import { describeOtp } from '../../support/releases.ts'
 import { Scene } from '../../support/scene.ts'
 import { remoteCall } from '../client/support.ts'
@@ -17,8 +16,6 @@ const ELIXIR_MODULES =
   IO Integer Kernel Keyword List Macro Map MapSet NaiveDateTime Path Process Range Regex Registry String Supervisor
   System Task Time URI Version`.split(/\s+/)
 const MODULES = [...ELIXIR_MODULES.map((name) => `Elixir.${name}`), 'calendar', 'lists', 'maps', 'queue']
-
-const OPTIONS = { infer: true, conversions: CONVERSIONS.latest }
 
 describeOtp(
   'clients for the standard library',
@@ -31,9 +28,9 @@ describeOtp(
 
       await using scene = await Scene.open(release)
       const [elixir, node] = await scene.connected('elixir')
-      const apis = await readModules(remoteCall(node, elixir), MODULES, OPTIONS)
-      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api], OPTIONS))
-      writeFileSync(join(folder, 'all.mts'), printClientFile(apis, OPTIONS))
+      const apis = await readModules(remoteCall(node, elixir), MODULES, { infer: true })
+      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api]))
+      writeFileSync(join(folder, 'all.mts'), printClientFile(apis))
       writeFileSync(join(folder, 'program.mts'), PROGRAM)
 
       expect(await compile(folder)).toBe('')

@@ -352,9 +352,7 @@ export class Evaluator {
       this.uses.test(args[0] ?? UNKNOWN, second.name)
       return BOOLEAN
     }
-    const option = this.#types.reader.converts('arguments')
-      ? readOption(module, name, args, path, this.uses)
-      : undefined
+    const option = readOption(module, name, args, path, this.uses)
     if (option !== undefined) return option
     if (isRepo && isRepoFunction(name, args.length) && isRepoFunction(name, args.length - 1) && name !== 'aggregate')
       this.uses.option(args.at(-1))
@@ -397,7 +395,7 @@ export class Evaluator {
       if (name === 'apply') this.#rollbacks = UNKNOWN
       return callErlang(module, name, args)
     }
-    if (module === 'Elixir.Ecto' && name === 'build_assoc' && this.#types.reader.converts('associations')) {
+    if (module === 'Elixir.Ecto' && name === 'build_assoc') {
       const record = await built(args, path, this.#types.introspection)
       this.#hasBuiltUnknown ||= record === UNKNOWN
       return record
@@ -435,7 +433,7 @@ export class Evaluator {
       else if (await this.#passesCallback(module, id, args)) this.#deferredRollbacks = UNKNOWN
     }
 
-    if (this.#types.reader.converts('arguments')) demandSpecified(args, await this.#types.parameters(module, id), path)
+    demandSpecified(args, await this.#types.parameters(module, id), path)
 
     // A spec cannot say which schema a changeset or a query is for.
     if (result?.length && result.every((it) => it.kind === 'map' && it.module?.startsWith('Elixir.Ecto.')))

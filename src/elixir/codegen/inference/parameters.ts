@@ -64,7 +64,6 @@ export async function argumentShape(
 ): Promise<Shape> {
   const known = await types.toShape(path.args[index] ?? UNKNOWN, path)
   const shape = parameterShape(known)
-  if (!types.reader.converts('arguments')) return shape
 
   const options = uses.options.get(index)
   const isList = known.kind === 'keyword' || known.kind === 'list' || (isScalar(known, 'term') && fallback === '[]')

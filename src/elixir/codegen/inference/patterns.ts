@@ -137,7 +137,7 @@ export class Matcher {
     if (form === '{}') return await this.#tuple(args, variant, path)
     if (form === 'list') {
       const split = await this.#list(args, variant, path)
-      const isOpen = isArgument && variant.kind === 'unknown' && this.#types.reader.converts('arguments')
+      const isOpen = isArgument && variant.kind === 'unknown'
       return { ...split, matched: (isOpen && singleOption(args)) || split.matched }
     }
     if (form === '%{}') return await this.#fields(pattern, variant, [variant], path)

@@ -9,7 +9,6 @@ import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../../
 import { text } from '../../../../src/elixir/codegen/forms.ts'
 import { readModules } from '../../../../src/elixir/codegen/module-reader.ts'
 import { nameMethods } from '../../../../src/elixir/codegen/naming.ts'
-import { CONVERSIONS } from '../../../../src/elixir/codegen/shape.ts'
 import { summarize } from '../../../../src/elixir/codegen/summary.ts'
 import { atom, type Term } from '../../../../src/erlang/term/index.ts'
 import { recordedApp } from '../../client/recorded-app.ts'
@@ -55,7 +54,7 @@ const FORMS = `
 
 /** Statements that pass every returned form of a struct to every parameter that takes the struct. */
 async function pairs(): Promise<string[]> {
-  const apis = await readModules(call, CONTEXTS.map(moduleOf), { infer: true, conversions: CONVERSIONS.latest })
+  const apis = await readModules(call, CONTEXTS.map(moduleOf), { infer: true })
   const nameOf = (module: string): string => `all.${module.split('.').at(-1)}`
   return apis.flatMap(({ module, functions }) =>
     [...nameMethods([...functions.keys()])].flatMap(([name, method]) =>
@@ -113,7 +112,7 @@ it('infers no type that a returned value contradicts, and accepts what it return
     rmSync(folder, { recursive: true })
   })
 
-  const source = await generate(call, CONTEXTS.map(moduleOf), true, CONVERSIONS.latest)
+  const source = await generate(call, CONTEXTS.map(moduleOf), true)
   const file = join(folder, 'client.mts')
   writeFileSync(file, source.replaceAll('../../../../', top.replaceAll('\\', '/')))
   const statements: string[] = []
@@ -149,14 +148,13 @@ it('infers no type that a returned value contradicts, and accepts what it return
 it('infers the committed signatures', { timeout: 240_000 }, async () => {
   const lines: string[] = []
   for (const context of CONTEXTS)
-    lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true, CONVERSIONS.latest)))
+    lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true)))
   await expect(`${lines.join('\n')}\n`).toMatchFileSnapshot('corpus/signatures.txt')
 })
 
 it('reports the nil of a lookup but not of a field, and suggests only specs that help twice', async () => {
   const apis = await readModules(call, [moduleOf('Specified')], {
     infer: true,
-    conversions: CONVERSIONS.latest,
     checkSpecs: true,
   })
 
@@ -166,15 +164,10 @@ it('reports the nil of a lookup but not of a field, and suggests only specs that
   ])
 })
 
-it('follows build_assoc only after an upgrade', { timeout: 240_000 }, async () => {
-  const signatures = signaturesIn(await generate(call, [moduleOf('Writes')], true, CONVERSIONS.arguments))
-  expect(signatures.filter((it) => /^createFor(Any)?\(.*attrs: object\)/.test(it))).toHaveLength(2)
-})
-
 it('counts no result that contains unknown, and lists them all only on request', { timeout: 240_000 }, async () => {
   const modules = [moduleOf('Writes')]
-  const apis = await readModules(call, modules, { infer: true, conversions: CONVERSIONS.latest })
-  const signatures = signaturesIn(await generate(call, modules, true, CONVERSIONS.latest))
+  const apis = await readModules(call, modules, { infer: true })
+  const signatures = signaturesIn(await generate(call, modules, true))
   const untyped = new Set(signatures.filter((it) => /Promise<.*unknown/.test(it)).map((it) => it.split(/[(<]/)[0])).size
   const total = apis[0]?.functions.size ?? 0
 
