@@ -73,13 +73,15 @@ describeOtp('TLS', (release) => {
     return subject
   }
 
-  describe.each([...OTHER_RUNTIMES, 'Deno 2.9.6'] as const)('on %s', (runtime) => {
-    /** Only the old Deno cannot verify some valid certificates. */
-    async function expectUnverified(subject: OsProcess, warning: RegExp): Promise<void> {
-      if (runtime === 'Deno 2.9.6') await subject.waitForOutput(warning)
-      else expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
-    }
+  it('refuses to start on a Deno that can accept a forged certificate', async () => {
+    const project = scene.own(await Project.open(scene.epmdPort))
+    const options = { name: NAME, cookie: scene.cookie, mesh: false, tls: authority.options('node') }
+    const subject = project.run('Deno 2.9.6', ['tls.mjs', JSON.stringify(options)])
+    await subject.waitForOutput(/tls: Deno 2\.9\.6 can accept a forged certificate\. Upgrade to Deno 2\.9\.10/)
+    expect(subject.output).not.toContain('ready')
+  })
 
+  describe.each(OTHER_RUNTIMES)('on %s', (runtime) => {
     describe.each(['1.2', '1.3'] as const)('version %s', (version) => {
       const versions = [`{versions,['tlsv${version}']}`]
       const startErlang = (certificate: string | null) =>
@@ -130,7 +132,6 @@ describeOtp('TLS', (release) => {
       await dialing.connect(NAME)
       expect(await ask(subject, 'connect', dialed.name)).toBe('connected')
       expect(await ask(subject, 'links')).toMatchObject([{ verified: true }, { verified: true }])
-      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
     })
 
     it('refuses a peer that does not use TLS, in both directions', async () => {
@@ -201,23 +202,8 @@ describeOtp('TLS', (release) => {
         expect(await ask(subject, 'connect', peer.name), certificate).toMatchObject({ code })
         await expect(peer.connect(NAME), certificate).rejects.toThrow()
       }
-      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
       expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
-      await expectUnverified(subject, /"CN=old" has X.509 version 1, so an attacker/)
     })
-
-    // 1.0.0 connects to these on the old Deno. The other runtimes have their own rules.
-    if (runtime === 'Deno 2.9.6') {
-      const signings = ['-sha1', '-sha224', '-sha3-256', '-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:max']
-      it.each(signings)('accepts a version 1 certificate that is signed with %s', async (signing) => {
-        openssl('req -x509 -newkey rsa:2048 -nodes -subj /CN=rsa -keyout root.key -out root.crt')
-        sign('old', 'root', `-days 2 ${signing}`)
-
-        const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'root'), checkHost: false })
-        expect(await ask(subject, 'connect', (await startPeer('old')).name)).toBe('connected')
-        await expectUnverified(subject, /"CN=old" has X.509 version 1/)
-      })
-    }
 
     it.each(Object.entries(MALFORMATIONS))('refuses a dialed peer whose certificate has %s', async (_, malform) => {
       // A copy of a valid certificate without its key, and a certificate from another CA with the trusted one's name.
@@ -248,31 +234,27 @@ describeOtp('TLS', (release) => {
 
       const subject = await start(runtime, { caFile, checkHost: false })
       expect(await ask(subject, 'connect', (await startPeer('deep', { certFile })).name)).toBe('connected')
-      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
     })
 
     it.each(['rsa:4104', 'ec -pkeyopt ec_paramgen_curve:P-521'])(
       'accepts a peer under a large key: %s',
       async (key) => {
-        const subject = await dialUnder(`-newkey ${key} -subj /CN=large`)
-        await expectUnverified(subject, /"CN=large" has a key that is too large/)
+        await dialUnder(`-newkey ${key} -subj /CN=large`)
       },
     )
 
     it('accepts a peer under a CA with an empty subject', async () => {
-      const subject = await dialUnder('-newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /')
-      expect(subject.output.join()).not.toContain('TSUNAGI_DENO_TLS')
+      await dialUnder('-newkey ec -pkeyopt ec_paramgen_curve:P-256 -subj /')
     })
 
     /** Creates a CA with these flags, and connects to a peer that has a certificate from it. */
-    async function dialUnder(flags: string): Promise<OsProcess> {
+    async function dialUnder(flags: string): Promise<void> {
       openssl(`req -x509 ${flags} -nodes -keyout root.key -out root.crt`)
       writeFileSync(authority.at('leaf.ext'), 'basicConstraints=CA:FALSE')
       sign('under-root', 'root', '-days 2 -extfile leaf.ext')
 
       const subject = await start(runtime, { caFile: bundle('roots', 'ca', 'root'), checkHost: false })
       expect(await ask(subject, 'connect', (await startPeer('under-root')).name)).toBe('connected')
-      return subject
     }
 
     it("accepts a chain under a version 1 root that has not issued this node's own certificate", async () => {

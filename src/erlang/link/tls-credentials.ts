@@ -4,6 +4,7 @@ import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { isOlder } from '../../base/optional-package.ts'
 import { escapedLinesError, hasEscapedLines, separatePemBlocks } from '../../base/pem.ts'
 import { isPrintablePath, readSecretFile } from '../../base/secret-file.ts'
 import { decodeFile } from '../../base/text-file.ts'
@@ -17,6 +18,9 @@ export interface OwnCertificate extends Certificate {
   readonly use: 'server' | 'client' | 'both' | 'authority'
 }
 
+/** Earlier versions skip their checks of a dialed peer's certificate if they cannot parse it, which the peer can provoke. */
+const OLDEST_SAFE_DENO = '2.9.10'
+
 const HOUR_MS = 3_600_000
 /** Reloads run one at a time, so one that hangs must not stop the later ones. */
 const RELOAD_TIMEOUT_MS = 30_000
@@ -27,8 +31,6 @@ export interface TlsSettings extends ResolvedTls {
   readonly serverContext: SecureContext | undefined
   readonly clientContext: SecureContext
   readonly certificates: readonly OwnCertificate[]
-  /** The CAs that this node trusts when it dials, in PEM. */
-  readonly clientCa: string
 }
 
 /** Options of {@link TlsCredentials}. */
@@ -67,8 +69,17 @@ export class TlsCredentials implements Disposable {
   #reloading: Promise<boolean> | undefined
   #closed = false
 
-  /** @throws OptionError; TsunagiError `ERR_TLS_CREDENTIALS` if a file cannot be read or its content cannot be used */
+  /**
+   * @throws OptionError; TsunagiError `ERR_TLS_CREDENTIALS` if a file cannot be read or its content cannot be used, or
+   *   `ERR_UNSUPPORTED` if the runtime does not verify certificates
+   */
   static async open(options: CredentialsOptions): Promise<TlsCredentials> {
+    const { deno } = process.versions
+    if (deno !== undefined && isOlder(deno, OLDEST_SAFE_DENO)) {
+      const problem = `tls: Deno ${deno} can accept a forged certificate`
+      throw new TsunagiError('ERR_UNSUPPORTED', `${problem}. Upgrade to Deno ${OLDEST_SAFE_DENO} or later`)
+    }
+
     const credentials = new TlsCredentials(options)
     await credentials.#load()
     return credentials
@@ -161,7 +172,6 @@ export class TlsCredentials implements Disposable {
       clientContext: buildSecureContext(resolved.client, client, 'client'),
       serverContext: resolved.server && server && buildSecureContext(resolved.server, server, 'server'),
       certificates: ownCertificates(client, server),
-      clientCa: client.ca ?? '',
     }
 
     if (this.#digest !== '' && this.#isCurrent(this.#settings) && !this.#isCurrent(settings)) {
