@@ -6,8 +6,8 @@ import { cpSync, existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } 
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 
-/** The bundler, and the libraries that the dashboard's page imports. */
-const BUNDLE_DEPENDENCIES = ['vite', 'preact', 'd3-force', 'uplot']
+/** The bundler, the libraries that the dashboard's page imports, and those that the build inlines. */
+const BUNDLE_DEPENDENCIES = ['vite', 'preact', 'd3-force', 'uplot', 'fastest-levenshtein', 'tinyqueue']
 
 /** The compiler, and the types from which it infers parts of the declarations. */
 const DECLARATION_DEPENDENCIES = [

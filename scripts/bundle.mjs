@@ -23,6 +23,12 @@ const programs = ['cli/main']
 /** Worker thread scripts, each bundled into one file, keyed by their names in `src/base/thread-programs.ts`. */
 const threads = { epmd: 'erlang/epmd/worker', functions: 'store/functions/worker' }
 
+/**
+ * Small libraries that are part of the build rather than dependencies. The workers must run without `node_modules`, and Jest
+ * cannot require an ES module.
+ */
+const inlined = ['fastest-levenshtein', 'tinyqueue']
+
 // The script behind `Tsunagi.JS`. It is committed with the Elixir package, so that Elixir users do not need npm.
 const banner = '// Generated from src/elixir/serve/worker.ts by `npm run build`. Do not edit.'
 await bundle({ 'hex/worker': 'elixir/serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs', banner })
@@ -120,13 +126,32 @@ function constantExports() {
   }
 }
 
+/**
+ * Puts the license of each inlined library above its code, as the licenses require.
+ *
+ * @returns {import('vite').Plugin}
+ */
+function withLicenses() {
+  return {
+    name: 'with licenses',
+    transform(code, id) {
+      const name = inlined.find((it) => normalizePath(id).includes(`/node_modules/${it}/`))
+      if (name === undefined) return undefined
+      const folder = join(top, 'node_modules', name)
+      const license = readdirSync(folder).find((file) => file.startsWith('LICENSE'))
+      return { code: `/*! ${name}\n\n${readFileSync(join(folder, license), 'utf8')}*/\n${code}`, map: null }
+    },
+  }
+}
+
 async function bundle(names, output, plugins = []) {
   const result = await build({
     root: top,
     configFile: false,
     logLevel: 'warn',
     publicDir: false,
-    plugins: [...plugins, forBundlers(), constantExports()],
+    plugins: [...plugins, withLicenses(), forBundlers(), constantExports()],
+    ssr: { noExternal: inlined },
     build: {
       ssr: true,
       target: 'es2023',

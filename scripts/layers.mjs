@@ -21,7 +21,7 @@ const PUBLIC_ENTRIES = ['index.ts', '{pubsub,store}/index.ts']
  * is not part of its parent's layer.
  */
 const LAYERS = {
-  base: { layers: [] },
+  base: { layers: [], packages: ['fastest-levenshtein', 'tinyqueue'] },
   [TERM]: { layers: ['base'] },
   [EPMD]: { layers: ['base'] },
   [LINK]: { layers: ['base', TERM] },

@@ -452,6 +452,127 @@ var defaults = {
 	connectionDataBytes: 16 * KiB
 };
 var defaultLimits = Object.freeze(defaults);
+// node_modules/fastest-levenshtein/esm/mod.js
+/*! fastest-levenshtein
+
+MIT License
+
+Copyright (c) 2020 Kasper Unn Weihe
+
+Permission is hereby granted, free of charge, to any person obtaining a copy
+of this software and associated documentation files (the "Software"), to deal
+in the Software without restriction, including without limitation the rights
+to use, copy, modify, merge, publish, distribute, sublicense, and/or sell
+copies of the Software, and to permit persons to whom the Software is
+furnished to do so, subject to the following conditions:
+
+The above copyright notice and this permission notice shall be included in all
+copies or substantial portions of the Software.
+
+THE SOFTWARE IS PROVIDED "AS IS", WITHOUT WARRANTY OF ANY KIND, EXPRESS OR
+IMPLIED, INCLUDING BUT NOT LIMITED TO THE WARRANTIES OF MERCHANTABILITY,
+FITNESS FOR A PARTICULAR PURPOSE AND NONINFRINGEMENT. IN NO EVENT SHALL THE
+AUTHORS OR COPYRIGHT HOLDERS BE LIABLE FOR ANY CLAIM, DAMAGES OR OTHER
+LIABILITY, WHETHER IN AN ACTION OF CONTRACT, TORT OR OTHERWISE, ARISING FROM,
+OUT OF OR IN CONNECTION WITH THE SOFTWARE OR THE USE OR OTHER DEALINGS IN THE
+SOFTWARE.*/
+var peq = new Uint32Array(65536);
+var myers_32 = (a, b) => {
+	const n = a.length;
+	const m = b.length;
+	const lst = 1 << n - 1;
+	let pv = -1;
+	let mv = 0;
+	let sc = n;
+	let i = n;
+	while (i--) peq[a.charCodeAt(i)] |= 1 << i;
+	for (i = 0; i < m; i++) {
+		let eq = peq[b.charCodeAt(i)];
+		const xv = eq | mv;
+		eq |= (eq & pv) + pv ^ pv;
+		mv |= ~(eq | pv);
+		pv &= eq;
+		if (mv & lst) sc++;
+		if (pv & lst) sc--;
+		mv = mv << 1 | 1;
+		pv = pv << 1 | ~(xv | mv);
+		mv &= xv;
+	}
+	i = n;
+	while (i--) peq[a.charCodeAt(i)] = 0;
+	return sc;
+};
+var myers_x = (b, a) => {
+	const n = a.length;
+	const m = b.length;
+	const mhc = [];
+	const phc = [];
+	const hsize = Math.ceil(n / 32);
+	const vsize = Math.ceil(m / 32);
+	for (let i = 0; i < hsize; i++) {
+		phc[i] = -1;
+		mhc[i] = 0;
+	}
+	let j = 0;
+	for (; j < vsize - 1; j++) {
+		let mv = 0;
+		let pv = -1;
+		const start = j * 32;
+		const vlen = Math.min(32, m) + start;
+		for (let k = start; k < vlen; k++) peq[b.charCodeAt(k)] |= 1 << k;
+		for (let i = 0; i < n; i++) {
+			const eq = peq[a.charCodeAt(i)];
+			const pb = phc[i / 32 | 0] >>> i & 1;
+			const mb = mhc[i / 32 | 0] >>> i & 1;
+			const xv = eq | mv;
+			const xh = ((eq | mb) & pv) + pv ^ pv | eq | mb;
+			let ph = mv | ~(xh | pv);
+			let mh = pv & xh;
+			if (ph >>> 31 ^ pb) phc[i / 32 | 0] ^= 1 << i;
+			if (mh >>> 31 ^ mb) mhc[i / 32 | 0] ^= 1 << i;
+			ph = ph << 1 | pb;
+			mh = mh << 1 | mb;
+			pv = mh | ~(xv | ph);
+			mv = ph & xv;
+		}
+		for (let k = start; k < vlen; k++) peq[b.charCodeAt(k)] = 0;
+	}
+	let mv = 0;
+	let pv = -1;
+	const start = j * 32;
+	const vlen = Math.min(32, m - start) + start;
+	for (let k = start; k < vlen; k++) peq[b.charCodeAt(k)] |= 1 << k;
+	let score = m;
+	for (let i = 0; i < n; i++) {
+		const eq = peq[a.charCodeAt(i)];
+		const pb = phc[i / 32 | 0] >>> i & 1;
+		const mb = mhc[i / 32 | 0] >>> i & 1;
+		const xv = eq | mv;
+		const xh = ((eq | mb) & pv) + pv ^ pv | eq | mb;
+		let ph = mv | ~(xh | pv);
+		let mh = pv & xh;
+		score += ph >>> m - 1 & 1;
+		score -= mh >>> m - 1 & 1;
+		if (ph >>> 31 ^ pb) phc[i / 32 | 0] ^= 1 << i;
+		if (mh >>> 31 ^ mb) mhc[i / 32 | 0] ^= 1 << i;
+		ph = ph << 1 | pb;
+		mh = mh << 1 | mb;
+		pv = mh | ~(xv | ph);
+		mv = ph & xv;
+	}
+	for (let k = start; k < vlen; k++) peq[b.charCodeAt(k)] = 0;
+	return score;
+};
+var distance = (a, b) => {
+	if (a.length < b.length) {
+		const tmp = b;
+		b = a;
+		a = tmp;
+	}
+	if (b.length === 0) return a.length;
+	if (a.length <= 32) return myers_32(a, b);
+	return myers_x(a, b);
+};
 // src/base/log-throttle.ts
 var DEFAULT_MAX_KEYS = 1e3;
 var LogThrottle = class {
@@ -482,10 +603,9 @@ var LogThrottle = class {
 function isFake(timer) {
 	return "clock" in timer || "mock" in timer || timer.name.startsWith("bound #");
 }
-var afterMicrotask = (callback, ...args) => void Promise.resolve().then(() => callback(...args));
 var afterYield = (callback, ...args) => void node_timers_promises.scheduler.yield().then(() => callback(...args));
 var setImmediate$1 = isFake(node_timers.default.setImmediate) ? afterYield : node_timers.default.setImmediate;
-var nextTick = isFake(process.nextTick) ? afterMicrotask : process.nextTick;
+isFake(process.nextTick) || process.nextTick;
 isFake(globalThis.queueMicrotask) || globalThis.queueMicrotask.bind(globalThis);
 var { setTimeout, clearTimeout } = node_timers.default;
 var timeouts = isFake(setTimeout) || isFake(clearTimeout) ? {
@@ -510,50 +630,42 @@ var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_
 var monotonicNow = now.bind(node_perf_hooks.performance);
 node_perf_hooks.performance.timeOrigin;
 Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
-function emitWarning(warning, code) {
-	process.emitWarning(warning, { code });
-	nextTick(tolerateFailedWrite);
+function rejectPositionalTtl(options) {
+	const type = options instanceof Date ? "Date" : typeof options;
+	if (type !== "number" && type !== "bigint" && type !== "string" && type !== "Date") return;
+	throw new OptionError("options", void 0, "", `options: expected an object such as { ttl: milliseconds }, got a ${type}`);
 }
-function tolerateFailedWrite() {
-	const { stderr } = process;
-	if ((stderr.errored || stderr.writableLength > 0) && !stderr.listeners("error").includes(ignore)) stderr.on("error", ignore);
-}
-function ignore() {}
-var warnings = new LogThrottle();
-function warnAboutUnknownOptions(options, known, of) {
+function rejectUnknownOptions(options, known, path = "") {
 	if (options === void 0) return;
-	if (typeof options !== "object") return warnAboutNonObject(options, known, of);
-	const unknown = Object.keys(options).filter((name) => !known.includes(name));
-	if (unknown.length === 0) return;
-	warnOnce(`${of}: there is no such option, and it is ignored: ${unknown.map((name) => `${name} (${hintFor(name, known, "")})`).join(", ")}`);
+	if (typeof options !== "object" || options === null || options instanceof Date) {
+		if (known.includes("ttl")) rejectPositionalTtl(options);
+		const option = path.slice(0, -1) || "options";
+		throw new OptionError(option, void 0, "", `${option}: expected an object such as { ${known.join(", ")} }, got ${describeArgument(options)}`);
+	}
+	for (const name of Object.keys(options)) {
+		if (known.includes(name)) continue;
+		const message = `${path}${name}: there is no such option (${hintFor(name, known, path)})`;
+		throw new OptionError(`${path}${name}`, void 0, "", message);
+	}
 }
-function warnAboutNonObject(given, known, of) {
-	const type = given instanceof Date ? "Date" : typeof given;
-	warnOnce(`${of}: expected an object such as { ${known.join(", ")} }, got a ${type}, which is ignored`);
+function describeArgument(given) {
+	if (given === null) return "null";
+	if (typeof given !== "object") return `a ${typeof given}`;
+	if (isPromiseLike(given)) return "a promise";
+	const type = given.constructor?.name || "Object";
+	if (type !== "Object") return `${/^[AEIO]/.test(type) ? "an" : "a"} ${type}`;
+	const keys = Object.keys(given);
+	return keys.length === 0 ? "an object" : `{ ${keys.join(", ")} }`;
 }
-function warnOnce(warning, code = "TSUNAGI_UNKNOWN_OPTION") {
-	if (warnings.once(warning)) emitWarning(warning, code);
-}
+new LogThrottle();
 function hintFor(name, known, path) {
 	const similar = findSimilar(name, known);
 	return similar === void 0 ? `known options are ${known.join(", ")}` : `did you mean ${path}${similar}?`;
 }
 function findSimilar(name, known) {
-	const distanceTo = (candidate) => editDistance(candidate.toLowerCase(), name.toLowerCase());
+	const distanceTo = (candidate) => distance(candidate.toLowerCase(), name.toLowerCase());
 	const [nearest = ""] = known.toSorted((a, b) => distanceTo(a) - distanceTo(b));
 	return distanceTo(nearest) > 2 ? void 0 : nearest;
-}
-function editDistance(a, b) {
-	let row = Array.from({ length: b.length + 1 }, (_, i) => i);
-	for (let i = 1; i <= a.length; i++) {
-		const next = [i];
-		for (let j = 1; j <= b.length; j++) {
-			const substitution = row[j - 1] + (a[i - 1] === b[j - 1] ? 0 : 1);
-			next.push(Math.min(substitution, row[j] + 1, next[j - 1] + 1));
-		}
-		row = next;
-	}
-	return row[b.length];
 }
 function key(name, following = [], integerAt) {
 	return {
@@ -1203,12 +1315,12 @@ var TERM_OPTIONS = [
 	"values"
 ];
 function print(term, options = {}) {
-	warnAboutUnknownOptions(options, [
+	rejectUnknownOptions(options, [
 		"depth",
 		"length",
 		"indent",
 		"width"
-	], "print");
+	]);
 	return printValue(term, options);
 }
 var Tuple = class Tuple extends Array {
@@ -2568,7 +2680,7 @@ var KNOWN_OPTIONS$1 = [...TERM_OPTIONS, "limits"];
 var sharedDecoder = new Decoder();
 var EMPTY_BUFFER = Buffer.alloc(0);
 function decode(bytes, options = {}) {
-	warnAboutUnknownOptions(options, KNOWN_OPTIONS$1, "decode");
+	rejectUnknownOptions(options, KNOWN_OPTIONS$1);
 	const input = asBuffer(bytes);
 	if (input[0] !== 131) throw new DecodeError(`expected the version byte 131, got ${input[0] ?? "nothing"}`, 0);
 	let decoder = sharedDecoder;
@@ -3520,7 +3632,7 @@ function writeTerm(term, context) {
 	return bytes;
 }
 function encode(value, options) {
-	warnAboutUnknownOptions(options, KNOWN_OPTIONS, "encode");
+	rejectUnknownOptions(options, KNOWN_OPTIONS);
 	const term = options === void 0 ? value : toOutgoingTerm(value, options);
 	const compressed = options?.compressed ?? false;
 	const context = acquireContext();

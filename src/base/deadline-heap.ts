@@ -1,75 +1,63 @@
-/** A binary min-heap of deadlines. An item that is no longer needed stays in the heap until it is due or pruned. */
-export class DeadlineHeap<Item extends { readonly at: number }> {
-  #heap: Item[] = []
-  /** Where {@link DeadlineHeap.prune} continues. */
-  #pruneAt = 0
+import TinyQueue from 'tinyqueue'
+
+interface Deadline {
+  readonly at: number
+}
+
+const byDeadline = (a: Deadline, b: Deadline): number => a.at - b.at
+
+/**
+ * A priority queue of deadlines. An item that is no longer needed stays in it until it is due or pruned.
+ *
+ * TinyQueue cannot remove an item from the middle, and rebuilding a large one would block the event loop. So pruning moves the
+ * current items from one heap to another, a few at a time.
+ */
+export class DeadlineHeap<Item extends Deadline> {
+  /** The items that this round of {@link DeadlineHeap.prune} has yet to check. */
+  #unchecked = new TinyQueue<Item>([], byDeadline)
+  #checked = new TinyQueue<Item>([], byDeadline)
 
   get size(): number {
-    return this.#heap.length
+    return this.#unchecked.length + this.#checked.length
   }
 
   /** The earliest deadline, or undefined if the heap is empty. */
   get next(): number | undefined {
-    return this.#heap[0]?.at
+    return this.#earliest().peek()?.at
   }
 
   push(item: Item): void {
-    this.#siftUp(this.#heap.push(item) - 1, item)
+    this.#checked.push(item)
   }
 
   /** Removes and returns at most `limit` items that have expired by `now`. */
   takeExpired(now: number, limit: number): Item[] {
     const expired: Item[] = []
-    while (expired.length < limit && (this.#heap[0]?.at ?? Number.POSITIVE_INFINITY) <= now)
-      expired.push(this.#remove(0))
+    while (expired.length < limit && this.size > 0 && (this.next as number) <= now)
+      expired.push(this.#earliest().pop() as Item)
     return expired
   }
 
   /** Checks the next `count` items, round-robin, and removes the ones that are outdated. */
   prune(count: number, isCurrent: (item: Item) => boolean): void {
-    for (let checked = 0; checked < count && this.#heap.length > 0; checked++) {
-      if (this.#pruneAt >= this.#heap.length) this.#pruneAt = 0
-      if (!isCurrent(this.#heap[this.#pruneAt] as Item)) this.#remove(this.#pruneAt)
-      this.#pruneAt++
+    for (let checked = 0; checked < count && this.size > 0; checked++) {
+      if (this.#unchecked.length === 0) [this.#unchecked, this.#checked] = [this.#checked, this.#unchecked]
+      // A heap stays valid without its last item, whereas `pop` would reorder it.
+      const item = this.#unchecked.data.pop() as Item
+      this.#unchecked.length--
+      if (isCurrent(item)) this.#checked.push(item)
     }
   }
 
   clear(): void {
-    this.#heap = []
+    this.#unchecked = new TinyQueue<Item>([], byDeadline)
+    this.#checked = new TinyQueue<Item>([], byDeadline)
   }
 
-  #remove(index: number): Item {
-    const heap = this.#heap
-    const removed = heap[index] as Item
-    const moved = heap.pop() as Item
-    if (index < heap.length) this.#siftUp(this.#siftDown(index, moved), moved)
-    return removed
-  }
-
-  /** Moves the gap at `index` up until `item` fits into it, and stores it there. */
-  #siftUp(index: number, item: Item): void {
-    const heap = this.#heap
-    let gap = index
-    while (gap > 0) {
-      const parent = (gap - 1) >> 1
-      const above = heap[parent] as Item
-      if (above.at <= item.at) break
-      heap[gap] = above
-      gap = parent
-    }
-    heap[gap] = item
-  }
-
-  /** Moves the gap at `index` down until no child is earlier than `item`, and returns its position. */
-  #siftDown(index: number, item: Item): number {
-    const heap = this.#heap
-    let gap = index
-    for (let child = 2 * gap + 1; child < heap.length; child = 2 * gap + 1) {
-      if (child + 1 < heap.length && (heap[child + 1] as Item).at < (heap[child] as Item).at) child++
-      if ((heap[child] as Item).at >= item.at) break
-      heap[gap] = heap[child] as Item
-      gap = child
-    }
-    return gap
+  #earliest(): TinyQueue<Item> {
+    const [unchecked, checked] = [this.#unchecked.peek(), this.#checked.peek()]
+    return unchecked !== undefined && (checked === undefined || unchecked.at <= checked.at)
+      ? this.#unchecked
+      : this.#checked
   }
 }

@@ -1,6 +1,7 @@
 // Handles the accidents that certificates and keys have on their way through shells and secret managers.
 import { isDeepStrictEqual } from 'node:util'
-import { TsunagiError } from './errors.ts'
+import { errorMessage, TsunagiError } from './errors.ts'
+import { decodeFile } from './text-file.ts'
 
 /** The end of a block with more on its line, such as the next file's byte order mark. */
 const JOINED_END = /(-----END [A-Z\d ]+-----)(?=.)[ \t]*(?:\ufeff|\u00ef\u00bb\u00bf)?/g
@@ -9,6 +10,16 @@ const INTACT_BEGIN = /-----BEGIN [A-Z\d ]+-----[ \t\r]*\n/
 
 /** The options of `tls.connect` that take PEM. */
 export const PEM_OPTIONS = ['ca', 'cert', 'key'] as const
+
+/** Decodes a file of certificates or keys. @throws TsunagiError `ERR_TLS_CREDENTIALS` */
+export function decodePemFile(bytes: Buffer, path: string): string {
+  try {
+    return decodeFile(bytes)
+  } catch (cause) {
+    const text = `${path}: ${errorMessage(cause)}, or convert it to PEM if it is a binary certificate or key`
+    throw new TsunagiError('ERR_TLS_CREDENTIALS', text, { cause })
+  }
+}
 
 /** Restores the line breaks between files that were concatenated. OpenSSL silently stops reading at a missing one. */
 export function separatePemBlocks(pem: string): string {

@@ -65,25 +65,8 @@ const STYLES = ['bold', 'dim', 'green', 'yellow', 'red', 'cyan', 'inverse'] as c
 export type Paint = Readonly<Record<(typeof STYLES)[number], (text: string) => string>>
 
 /** Returns functions that color text. They return it unchanged if the stream should not use colors. */
-export function paintFor(stream: { readonly isTTY?: boolean }): Paint {
-  const useColors = shouldUseColors(stream)
-  const style = (how: keyof Paint) => (text: string) =>
-    useColors ? styleText(how, text, { validateStream: false }) : text
-  return Object.fromEntries(STYLES.map((how) => [how, style(how)])) as Paint
-}
-
-/**
- * Decides whether to use colors on a stream, following Node.js's rules. `FORCE_COLOR` takes precedence (`0` and `false`
- * disable colors). Otherwise, terminals use colors unless `NO_COLOR` or `NODE_DISABLE_COLORS` is set or `TERM` is
- * `dumb`.
- */
-export function shouldUseColors(
-  { isTTY }: { readonly isTTY?: boolean },
-  env: Readonly<Record<string, string | undefined>> = process.env,
-): boolean {
-  const { FORCE_COLOR, NO_COLOR, NODE_DISABLE_COLORS, TERM } = env
-  if (FORCE_COLOR !== undefined) return FORCE_COLOR !== '0' && FORCE_COLOR !== 'false'
-  return isTTY === true && !NO_COLOR && !NODE_DISABLE_COLORS && TERM !== 'dumb'
+export function paintFor(stream: NodeJS.WritableStream): Paint {
+  return Object.fromEntries(STYLES.map((how) => [how, (text: string) => styleText(how, text, { stream })])) as Paint
 }
 
 /** Formats a number with its noun, such as `1 key` or `1,000 keys`. */

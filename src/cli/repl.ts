@@ -10,7 +10,7 @@ import { isAtom } from '../erlang/term/index.ts'
 import * as tsunagi from '../index.ts'
 import { type Observatory, openObservatory } from '../observe/index.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
-import { columns, shouldUseColors } from './output.ts'
+import { columns } from './output.ts'
 import { protectPrompt } from './prompt.ts'
 
 /**
@@ -51,8 +51,11 @@ export async function openTerminal(
   output.write(
     `\`node\` is ${name}. You can use await. .help lists commands. Tab completes node and process names in quotes.\n`,
   )
-  const useColors = shouldUseColors(output as { isTTY?: boolean })
-  const server = start({ prompt: `${name}> `, useColors, writer: writerFor(useColors), ...streams })
+  const server: REPLServer = start({
+    prompt: `${name}> `,
+    writer: (value) => writerFor(server.useColors)(value),
+    ...streams,
+  })
   protectPrompt(server)
   completeStrings(server, node)
   addCommands(server, node)

@@ -1,6 +1,7 @@
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { printable } from '../base/terminal-text.ts'
+import { decodeFile } from '../base/text-file.ts'
 import { moduleAlias, moduleAtomText } from '../elixir/client/names.ts'
 import { GENERATED_MARK, printClientFile } from '../elixir/codegen/client-file.ts'
 import { readModules } from '../elixir/codegen/module-reader.ts'
@@ -58,9 +59,10 @@ export async function types(target: string, modules: readonly string[], options:
 
 async function readIfExists(file: string): Promise<string | undefined> {
   try {
-    return await readFile(file, 'utf8')
+    return decodeFile(await readFile(file))
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw error
+    if (!(error instanceof TypeError)) throw error
+    throw new UsageError(`${file} is not encoded as UTF-8`, 'Save it as UTF-8, or delete it.')
   }
 }

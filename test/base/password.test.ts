@@ -77,7 +77,6 @@ describe('a password file', () => {
     ['a line break', ' pä ss \n'],
     ['CRLF and an empty line', ' pä ss \r\n\r\n'],
     ['a byte order mark', '\ufeff pä ss \n'],
-    ['UTF-16', Buffer.from('\ufeff pä ss \r\n', 'utf16le')],
   ])('may be saved with %s', async (_, content) => {
     expect(await readSaved(content)).toBe(' pä ss ')
   })
@@ -86,6 +85,7 @@ describe('a password file', () => {
     ['is empty', '\n'],
     ['has several lines', `user\n${SECRET}\n`],
     ['cannot be read: it is not encoded as UTF-8', Buffer.from(`${SECRET}ä`, 'latin1')],
+    ['cannot be read: it is not encoded as UTF-8', Buffer.from(SECRET, 'utf16le')],
   ])('is rejected if it %s', async (reason, content) => {
     expect(await failure(readSaved(content))).toContain(`the file in ?password_file= ${reason}`)
   })

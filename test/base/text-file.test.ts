@@ -2,21 +2,24 @@ import { expect, it } from 'vitest'
 import { decodeErlangFile, decodeFile } from '../../src/base/text-file.ts'
 
 const latin1 = (text: string) => Buffer.from(text, 'latin1')
-const utf16 = (text: string) => Buffer.from(`\ufeff${text}`, 'utf16le')
+const utf16 = (text: string) => Buffer.from(text, 'utf16le')
 
-it.each([
-  ['UTF-8', Buffer.from('büro')],
-  ['UTF-8 with a mark, as Notepad writes it', Buffer.from('\ufeffbüro')],
-  ['UTF-16, as PowerShell writes it', utf16('büro')],
-  ['UTF-16 of the other order', utf16('büro').swap16()],
-])('a file in %s is decoded correctly', (_, bytes) => {
-  expect(decodeFile(bytes)).toBe('büro')
-  expect(decodeFile(Buffer.from('\ufeffbüro'), 'latin1')).toBe('büro')
+it.each(['büro', '\ufeffbüro'])('UTF-8 is decoded with or without a byte order mark: %j', (text) => {
+  expect(decodeFile(Buffer.from(text))).toBe('büro')
 })
 
-it('a file with the wrong encoding is rejected', () => {
-  expect(() => decodeFile(latin1('büro'))).toThrow('it is not encoded as UTF-8')
-  expect(decodeFile(latin1('b\u0080ro'), 'latin1')).toBe('b\u0080ro')
+it.each([
+  ['Latin-1', latin1('büro')],
+  ['UTF-16, as PowerShell writes it', utf16('\ufeffoffice')],
+  ['UTF-16 of the other order', utf16('\ufeffoffice').swap16()],
+  ['UTF-16 without a mark', utf16('office')],
+  ['UTF-16 of the other order without a mark', utf16('office').swap16()],
+])('a file in %s is rejected', (_, bytes) => {
+  for (const decode of [decodeFile, decodeErlangFile]) expect(() => decode(bytes)).toThrow('save it as UTF-8')
+})
+
+it('a byte order mark overrides the declaration in a file of Erlang terms', () => {
+  expect(decodeErlangFile(Buffer.from('\ufeff%% coding: latin-1\nbüro'))).toBe('%% coding: latin-1\nbüro')
 })
 
 // The same as `file:consult` of OTP 25 and 29.

@@ -1,33 +1,25 @@
-import { describe, expect, it } from 'vitest'
+import { PassThrough } from 'node:stream'
+import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { printableWithColors } from '../../src/base/terminal-text.ts'
 import { formatLine } from '../../src/cli/log.ts'
-import { columns, jsonLine, paintFor, shouldUseColors } from '../../src/cli/output.ts'
+import { columns, jsonLine, paintFor } from '../../src/cli/output.ts'
 
-const plain = paintFor({ isTTY: false })
+const plain = paintFor(new PassThrough())
+const terminal = Object.assign(new PassThrough(), { isTTY: true, getColorDepth: () => 8 })
 
-describe('colors', () => {
-  it.each([
-    ['a terminal', true, {}, true],
-    ['no terminal', false, {}, false],
-    ['NO_COLOR', true, { NO_COLOR: '1' }, false],
-    ['an empty NO_COLOR', true, { NO_COLOR: '' }, true],
-    ['NODE_DISABLE_COLORS', true, { NODE_DISABLE_COLORS: '1' }, false],
-    ['a dumb terminal', true, { TERM: 'dumb' }, false],
-    ['FORCE_COLOR without a terminal', false, { FORCE_COLOR: '1' }, true],
-    ['FORCE_COLOR=0', true, { FORCE_COLOR: '0' }, false],
-    ['FORCE_COLOR together with NO_COLOR', false, { FORCE_COLOR: '1', NO_COLOR: '1' }, true],
-  ])('%s', (_title, isTTY, env, expected) => {
-    expect(shouldUseColors({ isTTY }, env)).toBe(expected)
-  })
+beforeEach(() => {
+  vi.stubEnv('FORCE_COLOR', undefined)
+  return () => vi.unstubAllEnvs()
+})
 
-  it('leave text unchanged when disabled', () => {
-    expect(plain.red('text')).toBe('text')
-  })
+it('colors text only for a terminal', () => {
+  expect(paintFor(terminal).red('text')).toBe('\u001b[31mtext\u001b[39m')
+  expect(plain.red('text')).toBe('text')
 })
 
 describe('text from other nodes', () => {
   it('cannot control the terminal from a result, which may contain colors and line breaks', () => {
-    const { bold } = paintFor({ isTTY: true })
+    const { bold } = paintFor(terminal)
     expect(printableWithColors(`${bold('app')}\n\u001b[2Jx\u001b]0;owned\u0007\u001b[8m`)).toBe(
       `${bold('app')}\n·[2Jx·]0;owned··[8m`,
     )

@@ -1,5 +1,6 @@
 /** @module-tag long */
 
+import { PassThrough } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { paintFor } from '../../src/cli/output.ts'
@@ -154,7 +155,14 @@ describe('the table', () => {
     retryAt: 3500,
     error: { code: 'ERR_CONNECT_REFUSED', reason: 'd@h\u001b[2J: refused', at: 0 },
   }
-  const options = { reverse: false, marked: false, from: false, width: 200, now: 1000, paint: paintFor({}) }
+  const options = {
+    reverse: false,
+    marked: false,
+    from: false,
+    width: 200,
+    now: 1000,
+    paint: paintFor(new PassThrough()),
+  }
 
   it('has a line for each link', () => {
     expect(table([down, link], { ...options, sort: 'node' })).toEqual([

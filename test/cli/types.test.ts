@@ -52,6 +52,10 @@ describeOtp(
 
       writeFileSync(file, source.replaceAll('\n', '\r\n'))
       expect(await types('Shop.Catalog', '--out', file, '--no-infer', '--check')).toMatchObject({ code: 0 })
+      writeFileSync(file, `\ufeff${source}`, 'utf16le')
+      expect((await types('Shop.Catalog', '--out', file, '--check')).error).toContain('Save it as UTF-8')
+      writeFileSync(file, `\ufeff${source}`)
+      expect(await types('Shop.Catalog', '--out', file, '--no-infer', '--check')).toMatchObject({ code: 0 })
       expect(await types('Shop.Catalog', 'Shop.Odd', '--out', file, '--no-infer', '--check')).toMatchObject({
         code: 1,
         text: expect.stringContaining('is out of date'),

@@ -158,16 +158,16 @@ describe('loadConfig', () => {
     expect(inspect(wrong, { depth: 10 })).not.toContain('hush')
   })
 
-  it('reads JSON in the encodings used by Windows editors and shells', async () => {
+  it('reads JSON with a byte order mark, and rejects encodings other than UTF-8', async () => {
     using folder = new Folder()
-    for (const encoding of ['utf8', 'utf16le'] as const) {
-      const file = folder.write('x.json', Buffer.from('\ufeff{ "sname": "büro" }', encoding))
-      expect((await loadConfig({ file, ...none })).options).toEqual({ sname: 'büro' })
+    const file = folder.write('x.json', '\ufeff{ "sname": "büro" }')
+    expect((await loadConfig({ file, ...none })).options).toEqual({ sname: 'büro' })
+    for (const encoding of ['latin1', 'utf16le'] as const) {
+      folder.write('x.json', Buffer.from('{ "sname": "büro" }', encoding))
+      expect((await refused(loadConfig({ file, ...none }))).message).toBe(
+        `${file}: it is not encoded as UTF-8: save it as UTF-8`,
+      )
     }
-    const file = folder.write('x.json', Buffer.from('{ "sname": "büro" }', 'latin1'))
-    expect((await refused(loadConfig({ file, ...none }))).message).toBe(
-      `${file}: it is not encoded as UTF-8: save it as UTF-8`,
-    )
   })
 
   it('recognizes uppercase file extensions', async () => {

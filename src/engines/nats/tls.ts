@@ -1,6 +1,12 @@
 import { readFileSync } from 'node:fs'
 import type { NodeConnectionOptions } from '@nats-io/transport-node'
-import { PEM_OPTIONS, rejectEscapedPem, separatePemBlocks, withSeparatePemBlocks } from '../../base/pem.ts'
+import {
+  decodePemFile,
+  PEM_OPTIONS,
+  rejectEscapedPem,
+  separatePemBlocks,
+  withSeparatePemBlocks,
+} from '../../base/pem.ts'
 import { readSecretFile, secretPath } from '../../base/secret-file.ts'
 
 /**
@@ -15,14 +21,14 @@ export async function withCheckedTls(options: NodeConnectionOptions): Promise<No
   for (const name of PEM_OPTIONS) {
     const file = tls[`${name}File`]
     if (!file) continue
-    const pem = String(await readSecretFile(secretPath(file, `tls.${name}File`)))
+    const pem = decodePemFile(await readSecretFile(secretPath(file, `tls.${name}File`)), file)
     loaded[name] = pem
     if (separatePemBlocks(pem) === pem) continue
 
     // The client reads its options again for each reconnect, so a getter keeps up with renewed files.
     const descriptors: PropertyDescriptorMap = { ...Object.getOwnPropertyDescriptors(tls) }
     delete descriptors[`${name}File`]
-    descriptors[name] = { enumerable: true, get: () => separatePemBlocks(readFileSync(file, 'utf8')) }
+    descriptors[name] = { enumerable: true, get: () => separatePemBlocks(decodePemFile(readFileSync(file), file)) }
     tls = Object.defineProperties({}, descriptors)
   }
 

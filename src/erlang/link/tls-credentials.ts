@@ -5,9 +5,8 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isOlder } from '../../base/optional-package.ts'
-import { escapedLinesError, hasEscapedLines, separatePemBlocks } from '../../base/pem.ts'
+import { decodePemFile, escapedLinesError, hasEscapedLines, separatePemBlocks } from '../../base/pem.ts'
 import { isPrintablePath, readSecretFile } from '../../base/secret-file.ts'
-import { decodeFile } from '../../base/text-file.ts'
 import { wallClock } from '../../base/timers.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { type Certificate, describeCertificate, parseCertificates, renewalOverdueAt } from './tls-certificate.ts'
@@ -200,20 +199,19 @@ async function readPemData(role: ResolvedTlsRole): Promise<PemData> {
   return { cert, key: key ?? cert, ca }
 }
 
-/** Returns the given PEM data, or reads its file. PEM is ASCII, but the comments around it can use any encoding. */
+/** Returns the given PEM data, or reads its file. */
 async function readPem(role: ResolvedTlsRole, kind: keyof PemData): Promise<string | undefined> {
   const [given, file] = [role[kind], role[`${kind}File`]]
   if (given !== undefined) return separatePemBlocks(typeof given === 'string' ? given : Buffer.from(given).toString())
   if (file === undefined) return undefined
-  try {
-    return separatePemBlocks(decodeFile(await readSecretFile(file), 'latin1'))
-  } catch (cause) {
-    const { code, message } = cause as NodeJS.ErrnoException
+  const bytes = await readSecretFile(file).catch((cause: NodeJS.ErrnoException) => {
+    const { code, message } = cause
     throw credentialsError(
       isPrintablePath(file) ? `${file} cannot be read: ${code}` : `tls.${kind}File: ${message}`,
       cause,
     )
-  }
+  })
+  return separatePemBlocks(decodePemFile(bytes, file))
 }
 
 /** @throws TsunagiError `ERR_TLS_CREDENTIALS`, without the content of the files */

@@ -175,7 +175,6 @@ describe('the postgres connection option', () => {
   it.each([
     ['CRLF', Buffer.from('*:*:*:u:pä ss\r\n')],
     ['a byte order mark', Buffer.from('\ufeff*:*:*:u:pä ss')],
-    ['UTF-16', Buffer.from('\ufeff*:*:*:u:pä ss\r\n', 'utf16le')],
     ['a comment in Latin-1', Buffer.concat([Buffer.from('# ä\n', 'latin1'), Buffer.from('*:*:*:u:pä ss')])],
   ])('reads a password file with %s', async (name, content) => {
     const { hosts } = await readDatabase('postgres://u@h', { PGPASSFILE: file(name, content) })

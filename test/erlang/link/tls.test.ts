@@ -161,14 +161,22 @@ describe('options', () => {
 })
 
 describeWithAuthorities('credentials', () => {
-  it('can be files that PowerShell wrote with the output of openssl', async () => {
+  it('can be files with a byte order mark, but only in UTF-8', async () => {
     authority.write('node')
-    const [certFile, keyFile, caFile] = ['node.crt', 'node.key', 'ca.crt'].map((name) => {
-      const file = authority.at(`utf16-${name}`)
-      writeFileSync(file, Buffer.from(`\ufeff${readFileSync(authority.at(name), 'utf8')}`, 'utf16le'))
-      return file
-    }) as [string, string, string]
-    const node = await start('windows@127.0.0.1', { certFile, keyFile, caFile })
+    const savedAs = (encoding: BufferEncoding) => {
+      const [certFile, keyFile, caFile] = ['node.crt', 'node.key', 'ca.crt'].map((name) => {
+        const file = authority.at(`${encoding}-${name}`)
+        writeFileSync(file, `\ufeff${readFileSync(authority.at(name), 'utf8')}`, encoding)
+        return file
+      }) as [string, string, string]
+      return { certFile, keyFile, caFile }
+    }
+
+    await expect(start('windows@127.0.0.1', savedAs('utf16le'))).rejects.toMatchObject({
+      code: 'ERR_TLS_CREDENTIALS',
+      message: expect.stringMatching(/utf16le-\w+\.\w+: it is not encoded as UTF-8: save it as UTF-8/),
+    })
+    const node = await start('windows@127.0.0.1', savedAs('utf8'))
     expect(node.certificates().map(({ subject }) => subject)).toEqual(['CN=node', 'CN=authority'])
     await closeAll()
   })
