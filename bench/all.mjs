@@ -38,6 +38,7 @@ const COMMANDS = {
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',
   'large-store': 'node store/large-store.mjs',
   operations: 'node store/operations.mjs',
+  copies: 'node store/copies.mjs',
   watches: 'node store/watches.mjs',
   rejoin: 'node store/rejoin.mjs',
   bullmq: 'node queues/bullmq.mjs --only memory,copies,disks --workers 1',

@@ -7,7 +7,6 @@ import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
-import { isEmbedded } from '../support/store-server.ts'
 
 const versions = [
   { version: 5, create: (options: object) => new Keyv5(options) as unknown as Keyv },
@@ -79,13 +78,14 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
     expect(await others.get('1')).toBe('other')
   })
 
-  it('returns objects without a copy when serialization is off', async () => {
+  it('gives each reader its own object when serialization is off', async () => {
     await using scene = await open({ serialization: false, serialize: undefined, deserialize: undefined })
     const [here, there] = [scene.on(scene.a), scene.on(scene.b)]
     await here.set('ada', { id: 1, born: new Date(0), 'a key': undefined })
     const read = await there.get('ada')
     expect(read).toEqual({ id: 1, born: '1970-01-01T00:00:00.000Z' })
-    if (isEmbedded) expect(await there.get('ada')).toBe(read)
+    read.id = 2
+    expect(await there.get('ada')).toMatchObject({ id: 1 })
   })
 
   it('accepts long keys and keys with lone surrogates, as Redis does', async () => {

@@ -3,14 +3,14 @@ import { expect, it } from 'vitest'
 import { packMessage, unpackMessage } from '../../src/engines/embedded/pack-message.ts'
 import type { Append, Hello, Refused, ReplicaMessage } from '../../src/engines/embedded/replication/log/messages.ts'
 import { FUNCTION_PREFIX } from '../../src/store/engine/function-keys.ts'
-import { encodeValue, FrozenValues } from '../../src/store/engine/stored-entry.ts'
+import { encodeValue, ValueDecoder } from '../../src/store/engine/stored-entry.ts'
 import { Version } from '../../src/store/engine/version.ts'
 import { definitionTerm, hashSource } from '../../src/store/functions/definition.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 
-const reader = new FrozenValues({})
+const reader = new ValueDecoder({})
 
 /** An Erlang node that speaks enough of the store protocol to submit a write. */
 class StorePeer {

@@ -2,7 +2,6 @@ import { expect, it } from 'vitest'
 import type { Term } from '../../src/index.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { Cluster } from '../support/cluster.ts'
-import { allowWarnings } from '../support/warnings.ts'
 
 const ample = { timeout: 20_000 }
 
@@ -37,7 +36,6 @@ it("applies `values: 'json'` to a message for a global name", async () => {
 })
 
 it("keeps a map that `maps: 'map'` has made when `values: 'json'` sends it on", async () => {
-  allowWarnings('the frozen value')
   await using cluster = await startCluster(1, { maps: 'map', values: 'json' })
   const store = cluster.nodes[0].store()
   await store.put('user', { id: 1 })

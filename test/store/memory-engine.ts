@@ -17,7 +17,7 @@ import type {
   SubmitOptions,
 } from '../../src/store/engine/engine.ts'
 import { StoreError } from '../../src/store/engine/store-error.ts'
-import { encodeValue, FrozenValues, StoredEntry } from '../../src/store/engine/stored-entry.ts'
+import { encodeValue, StoredEntry, ValueDecoder } from '../../src/store/engine/stored-entry.ts'
 import { Version } from '../../src/store/engine/version.ts'
 
 interface Holder {
@@ -99,7 +99,7 @@ export class MemoryCluster {
   ): Entry {
     const staleAt = ttl === undefined ? undefined : wallClock() + ttl
     const expiresAt = staleAt === undefined ? undefined : staleAt + stale
-    return new StoredEntry(new FrozenValues(terms), key, version, bytes, staleAt, expiresAt)
+    return new StoredEntry(new ValueDecoder(terms), key, version, bytes, staleAt, expiresAt)
   }
 
   /** Removes an expired value. */

@@ -51,7 +51,6 @@ export async function openCache(node: TsunagiNode) {
     return (await isStale(tags, entry.timestamp)) ? undefined : entry
   }
 
-  // Stored objects are frozen, whereas Next.js edits the entries that it reads.
   const write = (key: string, entry: Entry) =>
     entries.put(entryKey(key), serialize(entry), { timeout: TIMEOUT_MS })
 

@@ -1,6 +1,6 @@
 import type { WaitOptions } from '../../base/wait.ts'
 import type { Entry, EntryPage, KeyRange } from '../../store/engine/engine.ts'
-import { FrozenValues, type ValueReader } from '../../store/engine/stored-entry.ts'
+import { ValueDecoder, type ValueReader } from '../../store/engine/stored-entry.ts'
 import type { Commits } from './commits.ts'
 import { PAGE_ROWS, type Row, type ServerConnection } from './driver.ts'
 import { toEntry } from './encoding.ts'
@@ -21,7 +21,7 @@ export class Reads {
   readonly #ranges: RequestQueue<KeyRange, readonly Row[]>
 
   constructor(session: Session, commits: Commits) {
-    this.reader = new FrozenValues(session.context.terms)
+    this.reader = new ValueDecoder(session.context.terms)
     this.#session = session
     this.#commits = commits
     this.#queue = new RequestQueue(session, () => session.retry(() => this.#sendGroup()))

@@ -60,7 +60,7 @@ export class Admission {
     for (const { key, bytes } of operation.writes) {
       if (!isGuarded(this.#context, key)) continue
       const command: Put | Delete =
-        bytes === undefined ? { kind: 'delete', key } : { kind: 'put', key, value: this.#reader.read(bytes).value }
+        bytes === undefined ? { kind: 'delete', key } : { kind: 'put', key, value: this.#reader.read(bytes) }
       await this.#context.admit?.(command, peer)
     }
   }

@@ -20,7 +20,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
-import { FrozenValues } from '../../store/engine/stored-entry.ts'
+import { ValueDecoder } from '../../store/engine/stored-entry.ts'
 import type { Version } from '../../store/engine/version.ts'
 import { toFencingToken } from '../../store/engine/version.ts'
 import { Admission, isGuarded } from './admission.ts'
@@ -129,7 +129,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     // A closed store frees everything.
     const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
     const rules = options.keep === 'used' ? { isExempt, canDrop } : undefined
-    const reader = new FrozenValues(context.terms, context.clock, rules)
+    const reader = new ValueDecoder(context.terms, context.clock, rules)
     const replica = createReplica(context, reader, {
       awaitsPeers: (since) => this.#lifecycle.awaitsPeers(since),
       bootstrapProblem: () => this.#lifecycle.findBootstrapProblem(),

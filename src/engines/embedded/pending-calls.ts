@@ -18,7 +18,7 @@ import type {
 } from '../../store/engine/engine.ts'
 import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
-import { encodeValue, FrozenValues, StoredEntry } from '../../store/engine/stored-entry.ts'
+import { encodeValue, StoredEntry, ValueDecoder } from '../../store/engine/stored-entry.ts'
 import { NO_VERSION, type Version } from '../../store/engine/version.ts'
 import { checkKey, checkVersion } from './packer.ts'
 import type { Refusal } from './replication/log/actions.ts'
@@ -285,7 +285,7 @@ export class PendingCalls {
     const write = this.#encode(put)
     checkSize([write], this.#replica)
     const written = this.submit([write], options, request)
-    const reader = new FrozenValues(this.#context.terms)
+    const reader = new ValueDecoder(this.#context.terms)
     const bytes = write.bytes as Uint8Array
     const entry = (version: Version): Entry => new StoredEntry(reader, put.key, version, bytes, undefined, undefined)
     return { written, entry }

@@ -32,10 +32,7 @@ export interface StoreCapabilities {
 
 /** An immutable entry in this node's copy of the store. */
 export interface Entry {
-  /**
-   * The value, deeply frozen. Byte arrays and `Map`s cannot be frozen, so a value that contains one is decoded
-   * separately for each reader, and readers cannot affect each other.
-   */
+  /** A copy of the value, which belongs to the reader. An engine's entry returns a new copy for each access. */
   readonly value: Term
   readonly version: Version
   /** When the value becomes stale, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */

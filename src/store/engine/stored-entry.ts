@@ -3,19 +3,15 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { detachBytes } from '../../base/detach-bytes.ts'
 import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
 import { asBuffer } from '../../base/layout.ts'
-import { isAtom } from '../../erlang/term/atom.ts'
 import { withErrorPath } from '../../erlang/term/encode.ts'
 import { EncodedTerm, Encoder } from '../../erlang/term/encoder.ts'
-import { Pid, Port, Reference } from '../../erlang/term/identifiers.ts'
 import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 import { VERSION } from '../../erlang/term/tags.ts'
-import { Float, ImproperList, isTuple } from '../../erlang/term/term.ts'
-import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
 import type { Entry } from './engine.ts'
-import { rememberRead } from './frozen-writes.ts'
+import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from './value-template.ts'
 import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
@@ -57,12 +53,8 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
 
 /** Decodes stored values. */
 export interface ValueReader {
-  /**
-   * `shared`: the value is deeply frozen, so all readers can get the same copy.
-   *
-   * @param key the key that has this value, so that writing the value back to it can be detected
-   */
-  read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean }
+  /** Returns a new decoded value. @throws DecodeError */
+  read(bytes: Uint8Array): Term
   /** Called when an entry caches its decoded value, which it keeps until {@link StoredEntry.forgetValue} drops it. */
   kept?(entry: StoredEntry): void
   /** Called when an entry receives the bytes of a value larger than {@link SMALL_VALUE_BYTES}. */
@@ -93,11 +85,8 @@ export interface DropRules {
   canDrop(): boolean
 }
 
-/**
- * Decodes values and freezes them deeply, so that all readers can share one copy. Byte arrays and `Map`s cannot be
- * frozen, so a value that contains one is not shared.
- */
-export class FrozenValues implements ValueReader {
+/** Decodes the values of a store's entries, and frees the memory of those that are not in use. */
+export class ValueDecoder implements ValueReader {
   readonly #terms: TermOptions
   readonly #clock: Clock | undefined
   readonly #rules: DropRules | undefined
@@ -126,11 +115,8 @@ export class FrozenValues implements ValueReader {
     this.#rules = rules
   }
 
-  /** @throws DecodeError */
-  read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean } {
-    const value = decode(bytes, this.#terms)
-    if (key !== undefined) rememberRead(value, this.#terms, key, bytes.length)
-    return { value, shared: freeze(value) }
+  read(bytes: Uint8Array): Term {
+    return decode(bytes, this.#terms)
   }
 
   kept(entry: StoredEntry): void {
@@ -189,32 +175,6 @@ export class FrozenValues implements ValueReader {
     for (const entry of late) next.push(entry)
     this.#timer = this.#size === 0 ? undefined : clock.after(CHECK_INTERVAL_MS, () => this.#checkDueEntries(clock))
   }
-}
-
-/** Freezes a value deeply. Returns false if a part of it cannot be frozen. */
-function freeze(value: Term): boolean {
-  if (typeof value !== 'object' || value === null) return true
-  let isFrozen = true
-  const stack: object[] = [value]
-  for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
-    // These are immutable already.
-    if (isAtom(next) || next instanceof Pid || next instanceof Reference || next instanceof Port) continue
-    // A registered subclass of `Array` can have other fields.
-    if (Array.isArray(next) && (Object.getPrototypeOf(next) === Array.prototype || isTuple(next))) {
-      for (const item of next) if (typeof item === 'object' && item !== null) stack.push(item)
-    } else if (next instanceof ImproperList) {
-      stack.push(next.elements)
-      if (typeof next.tail === 'object' && next.tail !== null) stack.push(next.tail)
-    } else if (isPlainObject(next)) {
-      for (const item of Object.values(next)) if (typeof item === 'object' && item !== null) stack.push(item)
-    } else if (!(next instanceof Float)) {
-      isFrozen = false
-      continue
-    }
-    Object.freeze(next)
-  }
-
-  return isFrozen
 }
 
 /** The `ttl` that stands in for "no expiry" on an ephemeral value. Longer than any cluster will run. */
@@ -308,8 +268,8 @@ export class StoredEntry implements Entry {
   readonly #reader: ValueReader
   /** The encoded value or, if it has been dropped, its length. */
   #bytes: Uint8Array | string | number
-  /** Undefined if the bytes were dropped. */
-  #value: Term | typeof NOT_DECODED = NOT_DECODED
+  /** The decoded value, from which readers get their copies. Undefined if the bytes were dropped. */
+  #value: Template | typeof NOT_DECODED = NOT_DECODED
   /** The last interval in which the value was found to be in use, or {@link JUST_USED}. */
   #lastUse = -WHEEL_SLOTS
   #rare: RareFields | undefined
@@ -391,18 +351,15 @@ export class StoredEntry implements Entry {
 
   get value(): Term {
     this.#lastUse = JUST_USED
-    if (this.#value !== NOT_DECODED) return this.#value
-    const { value, shared } = this.#reader.read(this.bytes, this.key)
-    if (shared && heapShare(this.size) < MAX_HEAP_SHARE_FOR_CACHING) {
-      this.#value = value
+    if (this.#value !== NOT_DECODED) return fromTemplate(this.#value)
+
+    const value = this.#reader.read(this.bytes)
+    const template = heapShare(this.size) < MAX_HEAP_SHARE_FOR_CACHING ? toTemplate(value) : NO_TEMPLATE
+    if (template !== NO_TEMPLATE) {
+      this.#value = template
       this.#reader.kept?.(this)
     }
     return value
-  }
-
-  /** Whether this very object is the cached value. Decodes nothing. */
-  caches(value: unknown): boolean {
-    return this.#value === value
   }
 
   /** Returns `other` if it has the same contents, so that only one of the two stays in memory; otherwise this entry. */

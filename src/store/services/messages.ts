@@ -5,7 +5,7 @@ import type { Limits } from '../../base/limits.ts'
 import { encodeMarked } from '../../erlang/term/encode.ts'
 import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
-import { copyContainers } from '../values/value-normalizer.ts'
+import { copyContainers } from './copy-containers.ts'
 
 /**
  * A client's message: its pid, its incarnation ID, the calls as `{slot, number, request}`, and the Unix time in seconds.

@@ -1,12 +1,11 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { encodeMarked } from '../../erlang/term/encode.ts'
-import { encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
-import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
-import { isFrozenContainer, warnAboutFrozenWrite, wasRecentlyRead } from '../engine/frozen-writes.ts'
+import { decode, encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { isInternal } from '../engine/service-keys.ts'
-import { FrozenValues } from '../engine/stored-entry.ts'
+import { encodeValue } from '../engine/stored-entry.ts'
+import { snapshotSize, takeSnapshot } from '../engine/value-snapshot.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
 import type { Draft } from './draft.ts'
+import { LentValues } from './lent-values.ts'
 import type { Transaction } from './transaction.ts'
 
 /** On a full store, a value may still grow to this size, so that counters keep working. */
@@ -24,21 +23,29 @@ interface StateLimits {
  * A service's key-value state, which only its instance modifies. A change is readable immediately, and is committed
  * before any reply that could depend on it is sent.
  *
- * Values are stored as frozen copies. To change a value, pass an edited copy to `set`.
+ * A handler can edit the objects that it has read, and they are stored when it succeeds. Code outside a call, such as a
+ * timer, reads copies and has to `set` them. `set` always stores a copy of its argument.
  */
 export class ServiceState {
   readonly #draft: Draft
   readonly #terms: TermOptions
   readonly #changed: () => void
   readonly #limits: StateLimits | undefined
-  readonly #values: FrozenValues
   /** Whether strings survive encoding and decoding unchanged. */
   readonly #keepsText: boolean
   readonly #maxKeyBytes: number
-  /** The encoding of each uncommitted value that cannot be frozen, such as a `Map`. */
-  readonly #unfrozen: WeakMap<object, Uint8Array>
   /** The call that owns this view's changes. Undefined for the shared state. */
   #call: Transaction | undefined
+
+  static {
+    // An assignment reaches this trap only if the class has no such property. `Object.preventExtensions` would not do,
+    // because it ignores the assignment outside strict mode.
+    const set = (_target: object, name: string | symbol): never => {
+      const key = String(name)
+      throw new TypeError(`a service cannot store state.${key}: call state.set('${key}', value) instead`)
+    }
+    Object.setPrototypeOf(ServiceState.prototype, new Proxy({}, { set }))
+  }
 
   /** Use `store.service`. */
   constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits, shared?: ServiceState) {
@@ -46,9 +53,7 @@ export class ServiceState {
     this.#terms = terms
     this.#changed = changed
     this.#limits = limits
-    this.#values = shared ? shared.#values : new FrozenValues(terms)
-    this.#unfrozen = shared ? shared.#unfrozen : new WeakMap()
-    this.#keepsText = shared ? shared.#keepsText : this.#values.read(encode('a')).value === 'a'
+    this.#keepsText = shared ? shared.#keepsText : decode(encode('a'), terms) === 'a'
     this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(limits?.prefix ?? '')
   }
 
@@ -62,16 +67,16 @@ export class ServiceState {
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
     const text = keyText('', key)
-    return this.#forReader(text, this.#draft.read(text, this.#call)) as T | undefined
+    return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text, this.#call))) as T | undefined
   }
 
   /** Whether the key has a value. */
   has(key: Key): boolean {
-    return this.get(key) !== undefined
+    return this.#draft.has(keyText('', key), this.#call)
   }
 
   /**
-   * Sets a key's value.
+   * Sets a key to a copy of a value.
    *
    * @param key at most 4,086 bytes, minus the length of the service's name
    * @param value the new value, or undefined to delete the key
@@ -96,32 +101,34 @@ export class ServiceState {
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
       this.#draft.set(text, value, Buffer.byteLength(value), this.#call)
     } else {
-      const storeKey = this.#storeKey(text)
-      if (isFrozenContainer(value) && wasRecentlyRead(value, this.#terms, storeKey)) warnAboutFrozenWrite('set')
-
-      // Round-trip the value, so that it reads the same before and after it is committed.
-      const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
-      const stored = this.#values.read(bytes, storeKey)
-      if (!stored.shared) this.#unfrozen.set(stored.value as object, bytes)
-      this.#draft.set(text, stored.value, bytes.length, this.#call)
+      const snapshot = takeSnapshot(value as Term, this.#terms)
+      this.#draft.set(text, snapshot, snapshotSize(snapshot), this.#call)
     }
+    this.#reader?.lent?.replaced(text, value)
     this.#changed()
     return this
   }
 
-  /** Copies a value that its reader could change in place, because no rollback would undo that. */
-  #forReader(key: string, value: Term): Term {
-    const bytes = this.#unfrozen.get(value as object)
-    return bytes === undefined ? value : this.#values.read(bytes, this.#storeKey(key)).value
+  /** The running call that the current code belongs to. */
+  get #reader(): Transaction | undefined {
+    const call = this.#call ?? this.#draft.transaction
+    return call?.isRunning ? call : undefined
   }
 
-  #storeKey(key: string): string {
-    return (this.#limits?.prefix ?? '') + key
+  /** Remembers an object that a call has read, so that its edits can be stored. */
+  #lend(key: string, value: Term): Term {
+    const call = typeof value === 'object' && value !== null ? this.#reader : undefined
+    if (call === undefined) return value
+
+    const store = (edited: string, result: Term): unknown => this.viewFor(call).set(edited, result)
+    const lent = call.lent ?? this.#draft.lendTo(call, new LentValues(this.#terms, store))
+    lent.add(key, value)
+    return value
   }
 
   #grows(key: string, value: Sendable): boolean {
-    const sizeOf = (it: Sendable): number => encodeMarked(toOutgoingTerm(it, this.#terms)).length
-    return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.get(key)))
+    const sizeOf = (it: Sendable): number => encodeValue(it as Term, this.#terms, false).length
+    return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.#draft.read(key, this.#call)))
   }
 
   /** Deletes a key and returns whether it had a value. */
@@ -133,13 +140,18 @@ export class ServiceState {
 
   /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
   *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
-    for (const [key, value] of this.#draft.entries(this.#call))
-      if (value !== undefined && !isInternal(key)) yield [key, this.#forReader(key, value) as T]
+    for (const [key, value] of this.#entries())
+      yield [key, (this.#reader?.lent?.get(key) ?? this.#lend(key, value)) as T]
   }
 
   /** Iterates over all keys. */
   *keys(): Generator<string, void, undefined> {
-    for (const [key] of this.entries()) yield key
+    for (const [key] of this.#entries()) yield key
+  }
+
+  *#entries(): Generator<readonly [key: string, value: Term], void, undefined> {
+    for (const entry of this.#draft.entries(this.#call))
+      if (entry[1] !== undefined && !isInternal(entry[0])) yield entry
   }
 
   [Symbol.iterator](): Generator<[key: string, value: Term], void, undefined> {

@@ -20,10 +20,8 @@ import type {
   SubmitOptions,
 } from '../engine/engine.ts'
 import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
-import { isFrozenContainer, wasRecentlyRead } from '../engine/frozen-writes.ts'
 import type { StoreError } from '../engine/store-error.ts'
 import { unsupported } from '../engine/store-error.ts'
-import { StoredEntry } from '../engine/stored-entry.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
 import { ReadBarrier } from './read-barrier.ts'
@@ -45,6 +43,33 @@ export function toStoreEntry<T extends Sendable>(entry: Entry): StoreEntry<T> {
     return { value: entry.value as T, version, staleAt, expiresAt }
   } catch (error) {
     return withUnreadableValue({ version, staleAt, expiresAt }, error)
+  }
+}
+
+/** Returns one listener's view of a change. Each of its entries makes one copy of its value, when that is first read. */
+export function toOwnChange(change: Change): Change {
+  const { entry, previous } = change
+  return { ...change, entry: entry && toOwnEntry(entry), previous: previous && toOwnEntry(previous) }
+}
+
+function toOwnEntry(entry: Entry): Entry {
+  const { version, staleAt, expiresAt, owner } = entry
+  let value: Term
+  return {
+    get value(): Term {
+      value ??= entry.value
+      return value
+    },
+    get bytes(): Uint8Array {
+      return entry.bytes
+    },
+    get missingBytes(): number | undefined {
+      return entry.missingBytes
+    },
+    version,
+    staleAt,
+    expiresAt,
+    owner,
   }
 }
 
@@ -284,13 +309,6 @@ export class StoreCore {
   peek(key: string): Entry | undefined {
     const engine = this.#engine
     return engine?.peek === undefined ? engine?.read(key) : engine.peek(key)
-  }
-
-  /** Whether a value that is about to be written is a frozen object that was read from the same key. */
-  isWrittenBack(key: string, value: unknown): boolean {
-    if (!isFrozenContainer(value)) return false
-    const entry = this.peek(key)
-    return (entry instanceof StoredEntry && entry.caches(value)) || wasRecentlyRead(value, this.options.terms, key)
   }
 
   /** Called when the synchronous `method` may have missed a key. @param alternative its asynchronous counterpart */

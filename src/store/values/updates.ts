@@ -5,14 +5,13 @@ import { warnOnce } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Command, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
-import { isFrozenContainer, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
+import { readSnapshot, snapshotSize, takeSnapshot } from '../engine/value-snapshot.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
 import { awaitConflictingWrite, catchUpOnKey, isSameVersion } from './conditional-writes.ts'
 import { type Changed, deleteKey, KEEP_VALUE, noChange, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
-import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 
 /** A batch holds every update's result until it is written, so this limits their total size. */
 const MAX_BATCH_BYTES = 16 * 2 ** 20
@@ -38,10 +37,9 @@ const UNDEFINED_RESULT =
 /** The state of a key after an update, before it is written. */
 interface Result {
   readonly update: Update
-  /** The value to write. */
-  readonly given: Term
-  /** The value as readers will see it; undefined if the key is deleted. */
-  readonly normalized: NormalizedValue | undefined
+  /** A snapshot of the value to write. */
+  readonly value: Term
+  readonly isDeletion: boolean
   readonly lifetime: Lifetime
   readonly keep: Put['keep']
 }
@@ -62,7 +60,6 @@ interface Result {
  */
 export class Updates {
   readonly #core: StoreCore
-  readonly #normalizer: ValueNormalizer
   /** The waiting updates of each key that is being updated. */
   readonly #queues = new Map<string, Update[]>()
   /** The key whose `change` callback is currently running. */
@@ -80,7 +77,6 @@ export class Updates {
   constructor(core: StoreCore, warn: (data: object, message: string) => void) {
     this.#core = core
     this.#warn = warn
-    this.#normalizer = new ValueNormalizer(core.options.terms)
   }
 
   /**
@@ -302,11 +298,18 @@ export class Updates {
   ): Promise<Result[]> {
     const results: Result[] = []
     const isLive = current !== undefined && !this.#core.isExpired(current)
-    let entry = isLive ? toStoreEntry<Term>(current) : undefined
-    const bytesBefore = this.#normalizer.convertedBytes
+    // With `keep: 'used'`, the entry may drop its bytes while an async callback runs.
+    const isReadable = (): boolean => current?.missingBytes === undefined
+    const read = (): StoreEntry | undefined => {
+      const last = results.at(-1)
+      if (last === undefined) return isLive ? toStoreEntry<Term>(current) : undefined
+      if (last.isDeletion) return undefined
+      const version = isLive ? current.version : NO_VERSION
+      return { value: readSnapshot(last.value), version, ...this.#toTimestamps(last.lifetime) }
+    }
     let copiedBytes = 0
     for (let i = 0; i < updates.length; i++) {
-      if (this.#normalizer.convertedBytes - bytesBefore + copiedBytes > MAX_BATCH_BYTES) {
+      if (copiedBytes > MAX_BATCH_BYTES || (i > 0 && !isReadable())) {
         queue.unshift(...updates.slice(i))
         break
       }
@@ -315,8 +318,7 @@ export class Updates {
       if (update.isSettled) continue
       try {
         const last = results.at(-1)
-        if (i > 0) entry = this.#ownCopy(entry, current, last)
-
+        const entry = read()
         const result = this.#call(key, update, entry)
         const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
         const hasExpired = isPromiseLike(result) && isLive && this.#core.isExpired(current)
@@ -329,18 +331,16 @@ export class Updates {
 
         const changed = isPromiseLike(result) ? await result : result
         if (changed === noChange) {
-          const copy = this.#ownCopy(entry, current, last)
-          if (last === undefined && copy?.value !== entry?.value) copiedBytes += current?.bytes.length ?? 0
-          update.unchanged = { entry: copy, source: last?.update }
+          copiedBytes += last === undefined ? (current?.bytes.length ?? 0) : snapshotSize(last.value)
+          // The callback may have edited its copy.
+          update.unchanged = { entry: isReadable() ? read() : entry, source: last?.update }
           declined.add(update)
           continue
         }
 
-        const next = this.#result(key, update, changed, entry, last)
+        const next = this.#result(update, changed, entry, last)
         results.push(next)
-        const { staleAt, expiresAt } = this.#toTimestamps(next.lifetime)
-        const version = entry?.version ?? NO_VERSION
-        entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
+        copiedBytes += snapshotSize(next.value)
       } catch (error) {
         update.failure = { cause: error }
         declined.add(update)
@@ -358,56 +358,36 @@ export class Updates {
   }
 
   /**
-   * Renews an entry that a callback has seen. A `Map` or the like cannot be frozen, so the callback may have edited it.
-   *
-   * @param last the unwritten result that `entry` comes from; undefined if it comes from `current`
-   */
-  #ownCopy(entry: StoreEntry | undefined, current: Entry | undefined, last?: Result): StoreEntry | undefined {
-    if (entry === undefined || last?.normalized?.shared) return entry
-    if (last !== undefined) return { ...entry, value: this.#normalizer.normalize(last.given).value }
-    // With `keep: 'used'`, the bytes may have been dropped while a slow callback ran.
-    return current?.missingBytes === undefined ? toStoreEntry(current as Entry) : entry
-  }
-
-  /**
    * @param entry the entry that `change` was called with
    * @param previous the unwritten result that `entry` comes from; undefined if `entry` is the stored one
    * @throws EncodeError
    */
   #result(
-    key: string,
     update: Update,
     changed: Exclude<Changed, typeof noChange>,
     entry: StoreEntry | undefined,
     previous?: Result,
   ): Result {
     const { by, keepsExpiry, lifetime } = update
-    if (changed === deleteKey) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
+    const { terms } = this.#core.options
+    if (changed === deleteKey) return { update, value: undefined, isDeletion: true, lifetime: {}, keep: undefined }
     if (changed === KEEP_VALUE) {
       if (previous !== undefined) return { ...previous, update, lifetime }
-      const value = entry?.value
-      return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
+      return { update, value: takeSnapshot(entry?.value, terms), isDeletion: false, lifetime, keep: 'value' }
     }
 
-    if (update.checksResult) this.#checkResult(key, changed, entry)
-    const normalized = this.#normalizer.normalize(changed, previous?.normalized, key)
+    if (update.checksResult && changed === undefined && (entry === undefined || entry.value !== undefined)) {
+      warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
+    }
+    const value = takeSnapshot(changed, terms)
     if (entry === undefined || (by === undefined && !keepsExpiry)) {
-      return { update, given: changed, normalized, lifetime, keep: undefined }
+      return { update, value, isDeletion: false, lifetime, keep: undefined }
     }
 
     // An increment gives its lifetime to a value that has none, whereas `ttl: 'keep'` leaves such a value alone.
     const remaining = lifetimeAfter(entry, keepsExpiry ? {} : lifetime, this.#core.wallClock())
     const keep = previous === undefined ? 'expiry' : previous.keep
-    return { update, given: changed, normalized, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
-  }
-
-  /** Warns about the results of a callback that has edited its argument in place, or has returned early. */
-  #checkResult(key: string, changed: Term, entry: StoreEntry | undefined): void {
-    const seen = entry?.value
-    const holdsUndefined = entry !== undefined && seen === undefined
-    if (changed === undefined && !holdsUndefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
-    if (changed === seen ? isFrozenContainer(changed) : this.#core.isWrittenBack(key, changed))
-      warnAboutFrozenWrite('update')
+    return { update, value, isDeletion: false, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
   }
 
   #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {
@@ -459,8 +439,11 @@ export class Updates {
     let next: Result | undefined
     try {
       const changed = await result
-      if (changed !== noChange) next = this.#result(key, update, changed, base?.entry)
-      else update.unchanged = { entry: this.#ownCopy(base?.entry, base?.current), source: undefined }
+      if (changed !== noChange) next = this.#result(update, changed, base?.entry)
+      else {
+        const isReadable = base?.entry !== undefined && base.current?.missingBytes === undefined
+        update.unchanged = { entry: isReadable ? toStoreEntry(base.current as Entry) : base?.entry, source: undefined }
+      }
     } catch (error) {
       update.failure = { cause: error }
     }
@@ -496,16 +479,14 @@ export class Updates {
     const { engine } = this.#core
     const last = results.at(-1) as Result
     const keepsOwner =
-      current?.owner !== undefined &&
-      !this.#core.isExpired(current) &&
-      results.every((it) => it.normalized !== undefined)
-    const { update, given, normalized, lifetime, keep } = keepsOwner ? forEphemeralKey(last, current) : last
+      current?.owner !== undefined && !this.#core.isExpired(current) && results.every((it) => !it.isDeletion)
+    const { update, value, isDeletion, lifetime, keep } = keepsOwner ? forEphemeralKey(last, current) : last
     for (const { update } of results) update.isBeingWritten = true
     const options = { ...update.options, timeout: update.timeLeft, signal: undefined }
     const put: Put = {
       kind: 'put',
       key,
-      value: given,
+      value,
       ...lifetime,
       expected: current?.version ?? 'absent',
       keep,
@@ -513,8 +494,7 @@ export class Updates {
     }
     // A key that is missing here may have a value that has not arrived yet. So its deletion is still submitted, with a
     // version that no key has, and the resulting conflict reports whether there is a value.
-    const write: Command =
-      normalized === undefined ? { kind: 'delete', key, expected: current?.version ?? NO_VERSION } : put
+    const write: Command = isDeletion ? { kind: 'delete', key, expected: current?.version ?? NO_VERSION } : put
     let version = NO_VERSION
     try {
       version = (await engine.submit(write, options)).version
@@ -529,8 +509,8 @@ export class Updates {
     const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#toTimestamps(lifetime)
     // The earlier results were superseded before being written, so their version must differ from the key's.
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
-    for (const [i, { update, normalized }] of results.entries()) {
-      const value = normalized?.value
+    for (const [i, { update, value: snapshot }] of results.entries()) {
+      const value = readSnapshot(snapshot)
       update.written = { value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt }
       update.resolve(update.written)
     }

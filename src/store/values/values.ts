@@ -6,9 +6,8 @@ import { boolean, duration, fn, instance, integer, rejectArgument, rejectUnknown
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
-import { warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { safeSum } from '../engine/increment.ts'
-import { encodeValue } from '../engine/stored-entry.ts'
+import { takeSnapshot } from '../engine/value-snapshot.ts'
 import type { Version } from '../engine/version.ts'
 import { clear, countChanged, spareFromClears } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
@@ -27,7 +26,6 @@ import {
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
-import { copyContainers } from './value-normalizer.ts'
 import {
   type Changes,
   type CounterOptions,
@@ -72,7 +70,7 @@ export class Values {
   }
 
   /**
-   * Synchronously returns the local value, or undefined if there is none. The value is frozen and may be stale. To
+   * Synchronously returns the local value, or undefined if there is none. The value is your own copy, and may be stale. To
    * distinguish a stored `undefined` from a missing value, use {@link Values.has}. Await `store.ready()` before any
    * synchronous read: until then, existing keys may be missing, and a miss causes a warning.
    *
@@ -231,9 +229,6 @@ export class Values {
    * Writes a value. Resolves with its version when the write has the requested durability, and can be read on this
    * node.
    *
-   * Values that were read from the store are frozen, so write an edited copy. Writing the same object back to its key
-   * causes a warning.
-   *
    * @throws EncodeError with the path to the field that cannot be encoded, in which case nothing is written
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_VERSION`, `ERR_STORE_DISK`; OptionError
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10,000; the write may still take effect),
@@ -250,7 +245,6 @@ export class Values {
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
-    if (this.#core.isWrittenBack(write.key, value)) warnAboutFrozenWrite('put')
     rejectExpiredVersion(this.#core, write)
     if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
 
@@ -390,8 +384,8 @@ export class Values {
   /**
    * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
    * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
-   * node writes the key first. It can return {@link deleteKey} to delete the key, or `noChange` to write nothing. Returning
-   * the frozen value itself, or undefined, writes that result and causes a warning.
+   * node writes the key first. It can return {@link deleteKey} to delete the key, or `noChange` to write nothing. The value
+   * is its own copy, so it can edit and return it. Returning undefined writes that result and causes a warning.
    *
    * If `change` throws or returns `noChange` on an outdated value, it is called again too. If the value cannot be
    * confirmed in time, the update rejects with `ERR_TIMEOUT`, and any exception is its `cause`.
@@ -511,8 +505,7 @@ export class Values {
 
   /** Copies the value of a write that reads its key first. @throws EncodeError */
   #copy(value: Sendable): Term {
-    encodeValue(value as Term, this.#core.options.terms, false)
-    return copyContainers(value) as Term
+    return takeSnapshot(value as Term, this.#core.options.terms)
   }
 
   /** Implements the synchronous `method`. @param alternative its asynchronous counterpart */
@@ -567,7 +560,6 @@ export class Values {
       value: value as Term,
       ...resolveLifetime(this.#core, lifetime),
     }
-    if (this.#core.isWrittenBack(write.key, value)) warnAboutFrozenWrite('write')
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
   }
 }

@@ -9,7 +9,7 @@ import { Subscriptions } from '../../../src/engines/database/subscriptions.ts'
 import { encode } from '../../../src/erlang/term/index.ts'
 import type { Change, Entry } from '../../../src/store/engine/engine.ts'
 import { ROLE_PREFIX } from '../../../src/store/engine/role-rules.ts'
-import { FrozenValues } from '../../../src/store/engine/stored-entry.ts'
+import { ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Random } from '../../support/random.ts'
 import { randomRuns } from '../../support/random-runs.ts'
@@ -17,7 +17,7 @@ import { randomRuns } from '../../support/random-runs.ts'
 const KEYS = ['a:', 'b:', ROLE_PREFIX, NODE_PREFIX, LEASE_PREFIX].flatMap((prefix) => [`${prefix}1`, `${prefix}2`])
 const VALUE_KEYS = KEYS.filter((key) => !key.startsWith('\0'))
 const VALUE = Buffer.from(encode('value'))
-const reader = new FrozenValues({})
+const reader = new ValueDecoder({})
 
 /** A server in memory. Its pages are short, and other nodes write between any two requests while it is busy. */
 class Server {

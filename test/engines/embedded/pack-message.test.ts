@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { packMessage, unpackMessage } from '../../../src/engines/embedded/pack-message.ts'
 import { PackError } from '../../../src/engines/embedded/packer.ts'
 import type { SnapshotPart } from '../../../src/engines/embedded/replication/log/messages.ts'
-import { encodeValue, FrozenValues, StoredEntry } from '../../../src/store/engine/stored-entry.ts'
+import { encodeValue, StoredEntry, ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
 import '../../support/seed.ts'
 import { messages, reader, type Vector } from './vectors.ts'
 
@@ -30,7 +30,7 @@ describe('a message', () => {
   })
 
   it("omits long values from a snapshot on a node with keep: 'used'", () => {
-    const values = new FrozenValues({}, undefined, { isExempt: (key) => key === 'exempt', canDrop: () => true })
+    const values = new ValueDecoder({}, undefined, { isExempt: (key) => key === 'exempt', canDrop: () => true })
     const [, , snapshot] = messages.find(([title]) => title === 'snapshot') as Vector<SnapshotPart>
     const entries = ['k', 'exempt', 'short'].map((key) => {
       const value = encodeValue(key.padEnd(key === 'short' ? 5 : 500), {})

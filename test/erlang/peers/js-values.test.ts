@@ -75,7 +75,6 @@ describe('JavaScript values', () => {
     await theirs.update<object>('values', (value) => ({ ...value, updated: true }))
     expect(await ours.get('values', { consistent: true })).toStrictEqual({ ...values, updated: true })
 
-    // A `Date` cannot be frozen, so each reader gets its own copy.
     ours.peek<typeof values>('values')?.date.setTime(0)
     expect(ours.peek<typeof values>('values')?.date).toEqual(values.date)
   })

@@ -5,7 +5,6 @@ import { atom, type Term, type TsunagiNode, tuple } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { arbitraryJsValue } from '../../support/js-values.ts'
 import { seed } from '../../support/seed.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 
 const buffer = fc.oneof(fc.string(), fc.uint8Array()).map((contents) => Buffer.from(contents))
 const atomKeys = [atom('a'), atom('__struct__'), true, false, null, undefined]
@@ -67,7 +66,6 @@ describe('a value is the same locally and on another node', () => {
   })
 
   it("in a store, also after an update by a node with maps: 'map'", async () => {
-    allowWarnings('the frozen value')
     const [ours, theirs] = [a.store(), b.store({ maps: 'map' })]
     await Promise.all([ours.ready({ nodes: 1 }), theirs.ready({ nodes: 1 })])
     await expectUnchanged(async (sent) => {

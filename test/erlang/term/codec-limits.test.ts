@@ -1,7 +1,8 @@
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { TypeRegistry, withTypes } from '../../../src/erlang/term/type-registry.ts'
-import { encodeValue, FrozenValues } from '../../../src/store/engine/stored-entry.ts'
+import { encodeValue, ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
+import { NO_TEMPLATE, toTemplate } from '../../../src/store/engine/value-template.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 
 it("delivers a map that `maps: 'object'` cannot represent, instead of closing the connection", async () => {
@@ -22,7 +23,7 @@ it("does not share a registered Array subclass among a store's readers", () => {
   const codec = { is: (value: unknown) => value instanceof Page, encode: () => 0, decode: () => new Page() }
   const terms = withTypes({}, new TypeRegistry({ Page: codec }, 'a@host', silentLogger))
 
-  expect(new FrozenValues(terms).read(encodeValue(new Page(), terms)).shared).toBe(false)
+  expect(toTemplate(new ValueDecoder(terms).read(encodeValue(new Page(), terms)))).toBe(NO_TEMPLATE)
 })
 
 it('warns that a codec for bigint has no effect', () => {
@@ -65,7 +66,7 @@ it('applies a codec to a subclass of Uint8Array, even if it encodes to that subc
   const terms = withTypes({}, new TypeRegistry({ Hash: codec }, 'a@host', silentLogger))
   const value = [Hash.of(1), Uint8Array.of(2), Buffer.of(3)]
 
-  const read = new FrozenValues(terms).read(encodeValue(value, terms)).value as object[]
+  const read = new ValueDecoder(terms).read(encodeValue(value, terms)) as object[]
 
   expect(read).toEqual(value)
   expect(read.map((it) => it.constructor)).toEqual([Hash, Uint8Array, Buffer])

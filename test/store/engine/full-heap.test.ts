@@ -1,6 +1,6 @@
 /** @module-tag isolated */
 import { expect, it, vi } from 'vitest'
-import { FrozenValues, StoredEntry } from '../../../src/store/engine/stored-entry.ts'
+import { StoredEntry, ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 
 const heap = vi.hoisted(() => ({ usedBytes: 0 }))
@@ -8,7 +8,7 @@ vi.mock('../../../src/base/heap.ts', () => ({ heapLimitBytes: () => 2 ** 30, hea
 
 /** Stores enough values for the heap to be measured again, and returns whether the last one has kept its buffer. */
 function keepsBuffers(): boolean {
-  const [values, version, bytes] = [new FrozenValues({}), new Version(1, 'a', 1), new Uint8Array(4000)]
+  const [values, version, bytes] = [new ValueDecoder({}), new Version(1, 'a', 1), new Uint8Array(4000)]
   const entries = Array.from({ length: 200 }, () => new StoredEntry(values, 'k', version, bytes, undefined, undefined))
   return entries.at(-1)?.bytes.buffer === bytes.buffer
 }

@@ -18,6 +18,7 @@ function scene(handle: (processor: CallProcessor, request: Term) => unknown, sto
     id: 1,
     wallClock: () => 0,
     read: (key) => stored.get(key),
+    has: (key) => stored.has(key),
     entries: () => stored,
     handle: (request) => handle(processor, request),
     recall: (note) => `recalled ${note}`,

@@ -1,5 +1,5 @@
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Term } from '../../../src/erlang/term/index.ts'
+import { decode, encode, type Term } from '../../../src/erlang/term/index.ts'
 import { HEAD } from '../../../src/store/engine/service-keys.ts'
 import { Draft } from '../../../src/store/services/draft.ts'
 import { ServiceState } from '../../../src/store/services/service-state.ts'
@@ -8,7 +8,7 @@ import { MAX_KEY_BYTES } from '../../../src/store/values/keys.ts'
 
 function stateOver(values: Record<string, Term> = {}, full?: string) {
   const stored = new Map(Object.entries(values))
-  const draft = new Draft({ read: (key) => stored.get(key), entries: () => stored })
+  const draft = new Draft({ read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored })
   onTestFinished(() => draft.close())
   const changed = vi.fn()
   return { changed, draft, state: new ServiceState(draft, {}, changed, { prefix: 'é/', full: () => full }) }
@@ -25,7 +25,8 @@ it.each<[string, (state: ServiceState) => unknown]>([
   original.set(2, 2)
   const copy = read(state) as Map<number, number>
   copy.set(3, 3)
-  for (const map of [state.get('map'), draft.take().get('map')]) expect(map).toEqual(new Map([[1, 1]]))
+  const written = decode(encode(draft.take().get('map')))
+  expect([state.get('map'), written]).toEqual([new Map([[1, 1]]), new Map([[1, 1]])])
 })
 
 it('iteration omits deleted and internal keys, and deleting a missing key is no change', () => {

@@ -150,26 +150,6 @@ describe('a service', () => {
     expect([...stores[0].keys()]).toEqual([])
   })
 
-  it('stores frozen copies of its values', async () => {
-    await using cluster = await Cluster.create()
-    const { nodes, stores } = await openStores(cluster, ['a'])
-    stores[0].service('list', (state) => ({
-      handleCall(item) {
-        const list = [...(state.get<string[]>('list') ?? []), item as string]
-        state.set('list', list)
-        list.push('changed later')
-        return [state.get('list') ?? '', Object.isFrozen(state.get('list'))]
-      },
-    }))
-    const service = (nodes[0] as TsunagiNode).service('list')
-    const calls = [service.call('a'), service.call('b')]
-    expect(await Promise.all(calls)).toEqual([
-      [['a'], true],
-      [['a', 'b'], true],
-    ])
-    expect(await service.call('c')).toEqual([['a', 'b', 'c'], true])
-  })
-
   it('can reply asynchronously', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])

@@ -163,7 +163,7 @@ it('rejects a batch that is not a list, instead of doing nothing', async () => {
   expect(await Promise.allSettled(calls)).toMatchObject(calls.map(() => ({ reason: { code: 'ERR_INVALID_OPTION' } })))
 })
 
-describe('a value that cannot be frozen is not shared', () => {
+describe('a value that is decoded for each read is not shared', () => {
   function book(seats: Set<string> | undefined, seat: string): Set<string> {
     const booked = (seats ?? new Set<string>()).add(seat)
     if (seat === 'bad') throw new Error('no such seat')

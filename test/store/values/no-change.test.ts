@@ -80,7 +80,7 @@ describe('an update that returns noChange', () => {
     expect(entries.at(-1)).toEqual(scene.store.entry('k'))
   })
 
-  it('discards edits of a value that cannot be frozen', async () => {
+  it('discards the edits of its function', async () => {
     await using scene = await open()
     const edit = (guests?: Set<string>): symbol => {
       guests?.add('intruder')

@@ -97,13 +97,12 @@ describe('updates of one key', () => {
       'fulfilled',
       'rejected',
       'rejected',
-      'rejected',
+      'fulfilled',
       'fulfilled',
     ])
     expect(updates[2]).toMatchObject({ reason: { code: 'ERR_ENCODE' } })
     expect(updates[3]).toMatchObject({ reason: failure })
-    expect(updates[4]).toMatchObject({ reason: expect.any(TypeError) })
-    expect(store.peek('list')).toEqual([1, 2, 4])
+    expect(store.peek('list')).toEqual([1, 2, 3, 4])
   })
 
   it('do not wait for a slow update, which is retried with the new value', async () => {

@@ -9,7 +9,7 @@ import type { LogEntry } from '../replication/log/log.ts'
 const NO_BYTES = new Uint8Array()
 
 /** A stub reader for entries that are written but never decoded. */
-const stubReader: ValueReader = { read: () => ({ value: undefined, shared: false }) }
+const stubReader: ValueReader = { read: () => undefined }
 
 /** Returns the entry, preceded by an empty entry that carries its origin if the origin differs from its version. */
 export function withOrigin(entry: StoredEntry): StoredEntry[] {

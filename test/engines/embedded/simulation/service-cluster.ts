@@ -143,6 +143,7 @@ export abstract class ServiceCluster extends ScheduledCluster {
       id: number,
       wallClock: () => process.replica.options.wallOffset() + simulation.clock(process),
       read: (name) => decoded(table.read(PREFIX + name)?.bytes),
+      has: (name) => table.read(PREFIX + name) !== undefined,
       entries: () => Array.from(stateKeys(process), (name) => [name, host.read(name)]),
       handle: (request) => service.handleCall(request, { node: '' }),
       recall: (note, request) => service.recall?.(note, request, { node: '' }),

@@ -1,0 +1,150 @@
+// Every reader of a stored value gets its own copy. Copying from a template is several times faster than decoding again,
+// because the strings are shared, and the template knows where the nested objects are. `bench/store/copies.mjs` measures it.
+import { isAtom } from '../../erlang/term/atom.ts'
+import { copyRecordMeta, recordMeta } from '../../erlang/term/ecto-records.ts'
+import { Pid, Port, Reference } from '../../erlang/term/identifiers.ts'
+import { type Term, Tuple } from '../../erlang/term/term.ts'
+
+/** Deeper values are decoded for each read, so that copying cannot overflow the stack. */
+const MAX_DEPTH = 64
+/** V8 may keep an object with more keys as a hash table, which is ten times slower to spread. */
+const MAX_COMPACT_KEYS = 16
+/** Above this, filling a new hash table is faster than any spread. */
+const MAX_SPREAD_KEYS = 64
+
+const NO_KEYS: readonly never[] = []
+
+/** A value that has a `Map`, bytes, an instance of a class or the like, and so has no template. */
+export const NO_TEMPLATE = Symbol('no template')
+
+/** An immutable value stands for itself. */
+export type Template = Term | ObjectTemplate
+
+/** Returns a template that shares no mutable part with a decoded value. */
+export function toTemplate(value: unknown, depth = 0): Template | typeof NO_TEMPLATE {
+  if (typeof value !== 'object' || value === null) return typeof value === 'function' ? NO_TEMPLATE : (value as Term)
+  if (depth === MAX_DEPTH) return NO_TEMPLATE
+
+  const prototype = Object.getPrototypeOf(value)
+  if (prototype === Object.prototype) return fieldsTemplate(value, depth)
+  if (prototype === Array.prototype || prototype === Tuple.prototype) return listTemplate(value as unknown[], depth)
+  if (prototype === Date.prototype) return new DateTemplate((value as Date).getTime())
+  return isAtom(value) || value instanceof Pid || value instanceof Reference || value instanceof Port
+    ? value
+    : NO_TEMPLATE
+}
+
+/** Returns a new copy of a template's value. */
+export function fromTemplate(template: Template): Term {
+  return template instanceof ObjectTemplate ? (template.copy() as Term) : template
+}
+
+abstract class ObjectTemplate {
+  abstract copy(): object
+}
+
+class DateTemplate extends ObjectTemplate {
+  readonly #time: number
+
+  constructor(time: number) {
+    super()
+    this.#time = time
+  }
+
+  copy(): Date {
+    return new Date(this.#time)
+  }
+}
+
+/** An array or a tuple. */
+class ListTemplate extends ObjectTemplate {
+  readonly #items: readonly unknown[]
+  /** The indexes at which `#items` has templates. */
+  readonly #nested: readonly number[]
+
+  constructor(items: readonly unknown[], nested: readonly number[]) {
+    super()
+    this.#items = items
+    this.#nested = nested
+  }
+
+  copy(): unknown[] {
+    const items = this.#items.slice()
+    for (const index of this.#nested) items[index] = (items[index] as ObjectTemplate).copy()
+    return items
+  }
+}
+
+class FieldsTemplate extends ObjectTemplate {
+  readonly #fields: object
+  /** The keys at which `#fields` has templates. */
+  readonly #nested: readonly string[]
+
+  constructor(fields: object, nested: readonly string[]) {
+    super()
+    this.#fields = fields
+    this.#nested = nested
+  }
+
+  copy(): object {
+    // The spread also carries over the symbol that marks an Ecto record.
+    const fields: Record<string, unknown> = { ...this.#fields }
+    for (const key of this.#nested) fields[key] = (fields[key] as ObjectTemplate).copy()
+    return fields
+  }
+}
+
+/** An object with many keys. */
+class TableTemplate extends ObjectTemplate {
+  readonly #keys: readonly string[]
+  readonly #values: ListTemplate
+
+  constructor(keys: readonly string[], values: ListTemplate) {
+    super()
+    this.#keys = keys
+    this.#values = values
+  }
+
+  copy(): object {
+    const [keys, values] = [this.#keys, this.#values.copy()]
+    // Without a prototype, an object starts as a hash table, and `__proto__` is an ordinary key.
+    const table: Record<string, unknown> = Object.create(null)
+    for (let i = 0; i < keys.length; i++) table[keys[i] as string] = values[i]
+    return Object.setPrototypeOf(table, Object.prototype)
+  }
+}
+
+function listTemplate(list: readonly unknown[], depth: number): ListTemplate | typeof NO_TEMPLATE {
+  const items = list.slice()
+  let nested: number[] | undefined
+  for (let index = 0; index < items.length; index++) {
+    const template = toTemplate(items[index], depth + 1)
+    if (template === NO_TEMPLATE) return template
+    if (!(template instanceof ObjectTemplate)) continue
+    items[index] = template
+    nested ??= []
+    nested.push(index)
+  }
+  return new ListTemplate(items, nested ?? NO_KEYS)
+}
+
+function fieldsTemplate(object: object, depth: number): ObjectTemplate | typeof NO_TEMPLATE {
+  const keys = Object.keys(object)
+  if (keys.length > MAX_SPREAD_KEYS && recordMeta(object) === undefined) {
+    const values = listTemplate(Object.values(object), depth)
+    return values === NO_TEMPLATE ? values : new TableTemplate(keys, values)
+  }
+
+  const fields: Record<string, unknown> =
+    keys.length > MAX_COMPACT_KEYS ? copyRecordMeta(object, Object.fromEntries(Object.entries(object))) : { ...object }
+  let nested: string[] | undefined
+  for (const key of keys) {
+    const template = toTemplate(fields[key], depth + 1)
+    if (template === NO_TEMPLATE) return template
+    if (!(template instanceof ObjectTemplate)) continue
+    fields[key] = template
+    nested ??= []
+    nested.push(key)
+  }
+  return new FieldsTemplate(fields, nested ?? NO_KEYS)
+}

@@ -1,0 +1,116 @@
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
+import { storeInternals } from '../../../src/store/store.ts'
+import { startCluster } from '../../../src/testing/cluster.ts'
+
+/** Starts a service whose `run` executes any handler in a call. */
+async function serve(options = {}) {
+  const cluster = await startCluster(1)
+  const [node] = cluster.nodes
+  const handlers: ((state) => unknown)[] = []
+  const started = deferred()
+  node.store().service('x', (shared) => {
+    started.resolve(shared)
+    return { ...options, handleCall: (index, { state }) => handlers[index](state) }
+  })
+  const run = (handler) => node.service('x').call(handlers.push(handler) - 1)
+  await run((state) => void state.set('cart', { items: ['tea'] }).set('ids', new Set(['a'])))
+  return {
+    run,
+    shared: await started.promise,
+    items: () => run((state) => state.get('cart')?.items),
+    sequence: () => storeInternals(node.store()).core.engine.status().sequence,
+    [Symbol.asyncDispose]: () => cluster.close(),
+  }
+}
+
+describe('an edit of an object that a handler has read', () => {
+  it.each([
+    ['get()', (state) => state.get('cart').items.push('cake')],
+    ['entries()', (state) => new Map(state).get('cart').items.push('cake')],
+    ['the shared state', (_, shared) => shared.get('cart').items.push('cake')],
+    ['get() after an await', (state) => setImmediate().then(() => state.get('cart').items.push('cake'))],
+  ])('is stored if the object comes from %s', async (_, edit) => {
+    await using service = await serve()
+    await service.run((state) => edit(state, service.shared))
+    expect(await service.items()).toEqual(['tea', 'cake'])
+  })
+
+  it('is seen by its own call and by the next, before it is committed', async () => {
+    await using service = await serve()
+    const add = (id) => service.run((state) => state.get('ids').add(id) && [...state.get('ids')].join())
+    expect(await Promise.all([add('b'), add('c')])).toEqual(['a,b', 'a,b,c'])
+  })
+
+  it.each([
+    ['throws', () => expect.unreachable('declined')],
+    ['adds what cannot be stored', (cart) => void cart.items.push(() => {})],
+    ['has a reply that cannot be sent', () => () => {}],
+  ])('is dropped if the handler %s', async (_, fail) => {
+    await using service = await serve()
+    const failed = service.run((state) => state.get('cart').items.push('cake') && fail(state.get('cart')))
+    await expect(failed).rejects.toMatchObject({ code: 'ERR_SERVICE' })
+    expect(await service.items()).toEqual(['tea'])
+  })
+
+  it.each([
+    ['sets that object', (state, cart) => state.set('cart', cart), ['tea', 'before', 'after']],
+    ['sets another', (state) => state.set('cart', { items: [] }), []],
+    ['deletes the key', (state) => state.delete('cart'), undefined],
+  ])('follows a Map if the handler also %s', async (_, write, expected) => {
+    await using service = await serve()
+    await service.run((state) => {
+      const cart = state.get('cart')
+      cart.items.push('before')
+      write(state, cart)
+      cart.items.push('after')
+    })
+    expect(await service.items()).toEqual(expected)
+  })
+
+  it('fails its call instead of overwriting a newer value', async () => {
+    await using service = await serve({ longPolls: true })
+    const gate = deferred()
+    const wait = (then) =>
+      service.run(async (state) => {
+        const cart = state.get('cart')
+        await gate.promise
+        return then(cart, state)
+      })
+    const [editor, reader] = [wait((cart) => cart.items.push('old')), wait((_, state) => state.get('cart').items)]
+    await service.run((state) => state.get('cart').items.push('new'))
+    gate.resolve()
+
+    await expect(editor).rejects.toThrow('"cart", which other code has written meanwhile')
+    expect([await reader, await service.items()]).toEqual([
+      ['tea', 'new'],
+      ['tea', 'new'],
+    ])
+  })
+})
+
+it('a handler that only reads objects writes nothing', async () => {
+  await using service = await serve()
+  const before = service.sequence()
+  await service.run((state) => [...state].length)
+  expect(service.sequence()).toBe(before)
+})
+
+it('an object that was passed to set(), or read outside a call, is a copy', async () => {
+  await using service = await serve()
+  const defaults = { items: [] }
+  await service.run((state) => {
+    state.set('cart', defaults).get('cart').items.push('cake')
+    defaults.items.push('not stored')
+  })
+  service.shared.get('cart').items.push('not stored')
+  expect([await service.items(), defaults.items]).toEqual([['cake'], ['not stored']])
+})
+
+it('an assignment to the state throws, even outside strict mode', async () => {
+  await using service = await serve()
+  const assign = new Function('state', 'state.count = 1')
+  await expect(service.run(assign)).rejects.toThrow("call state.set('count', value)")
+  expect(() => assign(service.shared)).toThrow(TypeError)
+})
