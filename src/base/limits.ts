@@ -121,3 +121,6 @@ export type Limits = { readonly [Name in keyof typeof defaults as Exclude<Name, 
 
 /** The limits that apply unless `startNode({ limits })` overrides them. */
 export const defaultLimits: Required<Limits> = Object.freeze(defaults)
+
+/** The maximum size of a stored value, and of the values and deleted keys in one write to a store. */
+export const MAX_WRITE_BYTES = 64 * MiB

@@ -73,8 +73,12 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
 const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Key, including its namespace': ['store/store', 'refuse an invalid key: %j'],
   'Value or batch': ['engines/embedded/embedded-engine', 'refuses a write that is too large for a link'],
+  'Elements and fields in a value': [
+    'store/values/value-limits',
+    'is rejected if its value could not be read back, or is too large, and the key keeps its value',
+  ],
   // Only the application itself can reach these limits; peers hit their own limits first.
-  'Pending writes per node': 'own',
+  'Pending writes per process': 'own',
   'Pending updates per node': 'own',
   'Remembered deletions': [
     'engines/embedded/replication/merge/tombstones',

@@ -1,4 +1,5 @@
 import { withErrorPath } from '../../erlang/term/encode.ts'
+import { STORED_VALUE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { EncodedTerm, Encoder } from '../../erlang/term/encoder.ts'
 import { exact } from '../../erlang/term/exact.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
@@ -34,7 +35,7 @@ export function snapshotState(state: unknown, previous?: EncodedTerm, types?: Ty
   const isUnchanged = previous?.bytes.length === position && startsWith(bytes, previous.bytes)
   const snapshot = isUnchanged
     ? previous
-    : new EncodedTerm(Buffer.from(bytes.subarray(0, position)), NO_ATOMS, NO_ATOMS)
+    : new EncodedTerm(Buffer.from(bytes.subarray(0, position)), NO_ATOMS, NO_ATOMS, encoder.parts)
   writer.reset()
   encoder.types = undefined
   spare = context
@@ -44,6 +45,7 @@ export function snapshotState(state: unknown, previous?: EncodedTerm, types?: Ty
 function createContext(): NonNullable<typeof spare> {
   const writer = new Writer(INITIAL_BUFFER_BYTES)
   const encoder = new Encoder(writer)
+  writer.limits = STORED_VALUE_LIMITS
   encoder.markBytes = true
   return { writer, encoder }
 }

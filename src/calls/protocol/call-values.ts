@@ -31,7 +31,8 @@ export function encodeAnyKeys(value: unknown, types: TypeRegistry | undefined): 
   } catch (error) {
     if (!(error instanceof EncodeError) || error.message === TOO_DEEP) throw error
     const exact = new ExactValue(value, ENVELOPE_DEPTH) as unknown as Term
-    return new AnyKeysTerm(encodeTerm(exact, ANY_KEYS, types).bytes, [], [])
+    const { bytes, parts } = encodeTerm(exact, ANY_KEYS, types)
+    return new AnyKeysTerm(bytes, [], [], parts)
   }
 }
 

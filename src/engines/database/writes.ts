@@ -5,6 +5,7 @@ import { isRoleKey } from '../../store/engine/role-rules.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import { WriteFailures } from '../../store/engine/write-failures.ts'
+import { encodeWrites } from '../../store/engine/write-size.ts'
 import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
 import { isWrite, LEASE_PREFIX, Op, type WriteStep } from './driver.ts'
@@ -41,7 +42,11 @@ export class Writes {
    */
   async submit(writes: readonly (Put | Delete)[], options: SubmitOptions, guard?: WriteStep): Promise<Applied> {
     const { context } = this.#session
-    const changes = writes.map((write) => writeStep(write, context.terms))
+    const changes = encodeWrites(
+      writes,
+      (write) => writeStep(write, context.terms),
+      ({ key, value }) => value?.length ?? key.length,
+    )
     const fence =
       options.fence === undefined ? undefined : (this.#fenceStep(options) ?? (await this.#findFence(options)))
 

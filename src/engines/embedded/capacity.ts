@@ -129,8 +129,7 @@ export class Capacity {
     this.#hasWarned = true
 
     const { host, logger, name } = this.#context
-    const measure = usage.resource === 'heap' ? 'memory use' : "the stores' data"
-    const outlook = `store ${name} will reject writes that add data when ${measure} reaches ${percent(FULL_THRESHOLD)}`
+    const outlook = `store ${name} will reject writes that add data when memory use reaches ${percent(FULL_THRESHOLD)}`
     logger.warn({ store: name }, `${outlook}: ${describe(host.name, usage)}`)
   }
 
@@ -154,7 +153,7 @@ function describe(node: string, { resource, share, limitBytes }: MemoryUsage): s
   if (resource === 'heap') return `${node} uses ${amount}. Delete keys, shorten TTLs, or raise --max-old-space-size`
 
   const advice = 'Delete keys, shorten TTLs, give caches a `maxBytes`, or give the process more memory'
-  return `${node} uses ${amount} for the stores' data alone, not counting the rest of the process. ${advice}`
+  return `${node} uses ${amount}. ${advice}`
 }
 
 function percent(share: number): string {

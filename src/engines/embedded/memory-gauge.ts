@@ -1,5 +1,5 @@
 import { totalmem } from 'node:os'
-import { heapLimitBytes, heapUsedBytes, serviceHeapBytes } from '../../base/heap.ts'
+import { heapLimitBytes, heapUsedBytes, readMemoryUsage, serviceHeapBytes } from '../../base/heap.ts'
 
 /** The data that one store holds in memory. */
 export interface Footprint {
@@ -24,6 +24,8 @@ export interface MemoryProbe {
   heapUsedBytes(): number
   /** The memory limit of the container, or the size of the machine's memory. */
   memoryLimitBytes(): number
+  /** The resident set size of the whole process. */
+  rssBytes(): number
   /** Calls `callback` once, after the next full garbage collection. */
   afterCollection(callback: () => void): void
 }
@@ -34,7 +36,7 @@ const ENTRY_HEAP_BYTES = 300
 const VALUE_HEAP_BYTES = 250
 /** Resident bytes per entry, in addition to its key and value. */
 const ENTRY_RESIDENT_BYTES = 500
-/** Stores that are smaller than this share of the heap are not why it is full, so rejecting their writes is useless. */
+/** Stores that are smaller than this share of a limit are not why it is reached, so rejecting their writes is useless. */
 const MIN_DATA_SHARE = 0.1
 
 /**
@@ -49,6 +51,8 @@ export class MemoryGauge {
   readonly #stores = new Set<() => Footprint>()
   /** The live heap after the last collection, minus the estimate for the stores at that time. */
   #otherHeapBytes = 0
+  /** The sizes of the stores and of the process, before the deletions whose memory the process still holds. */
+  #peak = { storeBytes: 0, rssBytes: 0 }
   #isWatching = false
 
   constructor(probe: MemoryProbe) {
@@ -70,8 +74,23 @@ export class MemoryGauge {
     const isLarge = residentBytes >= MIN_DATA_SHARE * heapLimit
     const liveBytes = isLarge ? Math.min(this.#probe.heapUsedBytes(), this.#otherHeapBytes + heapBytes) : 0
     const heap: MemoryUsage = { resource: 'heap', share: liveBytes / heapLimit, limitBytes: heapLimit }
-    const memory: MemoryUsage = { resource: 'memory', share: residentBytes / memoryLimit, limitBytes: memoryLimit }
+    const usedBytes = residentBytes >= MIN_DATA_SHARE * memoryLimit ? this.#processBytes(residentBytes) : residentBytes
+    const memory: MemoryUsage = { resource: 'memory', share: usedBytes / memoryLimit, limitBytes: memoryLimit }
     return heap.share >= memory.share ? heap : memory
+  }
+
+  /**
+   * The memory that the whole process needs. Allocators keep the memory of deleted keys for reuse, so the resident size
+   * falls late or never, and a full store would stay full. Whatever the stores have freed since their peak is therefore
+   * subtracted, except for the part that the process has already returned to the system.
+   */
+  #processBytes(storeBytes: number): number {
+    const rssBytes = this.#probe.rssBytes()
+    const returnedBytes = Math.max(0, this.#peak.rssBytes - rssBytes)
+    const reusableBytes = Math.max(0, this.#peak.storeBytes - storeBytes - returnedBytes)
+    if (reusableBytes === 0) this.#peak = { storeBytes, rssBytes }
+    // Swapped pages are not resident, but the stores still need them.
+    return Math.max(storeBytes, rssBytes - reusableBytes)
   }
 
   #totals(): { heapBytes: number; residentBytes: number; isLoading: boolean } {
@@ -108,6 +127,7 @@ let memoryLimit: number | undefined
 export const processGauge = new MemoryGauge({
   heapLimitBytes,
   heapUsedBytes,
+  rssBytes: () => readMemoryUsage().rss,
   memoryLimitBytes() {
     memoryLimit ??= Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY)
     return memoryLimit

@@ -20,6 +20,7 @@ import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, StoredEntry, ValueDecoder } from '../../store/engine/stored-entry.ts'
 import { NO_VERSION, type Version } from '../../store/engine/version.ts'
+import { encodeWrites, writeTooLarge } from '../../store/engine/write-size.ts'
 import { checkKey, checkVersion } from './packer.ts'
 import type { Refusal } from './replication/log/actions.ts'
 import {
@@ -38,8 +39,6 @@ import { type RequestWaiter, RequestWaiters } from './request-waiters.ts'
 const DEFAULT_HOLD_MS = 30_000
 const MAX_HOLD_MS = 2 ** 40
 const MAX_LIFETIME_MS = 2 ** 43
-/** Maximum size of the values and deleted keys in one command, so that its log entry fits in a message. */
-const MAX_VALUE_BYTES = 64 * 1024 * 1024
 /** Maximum size of a whole command, including all keys. By default, a connection rejects messages over 256 MiB. */
 const MAX_COMMAND_BYTES = 250 * 1024 * 1024
 /** Maximum number of pending writes on this node. */
@@ -104,7 +103,11 @@ export class PendingCalls {
   /** Encodes the writes of a command. @throws EncodeError; TsunagiError `ERR_LIMIT` */
   encode(command: Command): Write[] {
     const commands = command.kind === 'batch' ? command.writes : [command]
-    const writes = commands.map((one) => this.#encode(one))
+    const writes = encodeWrites(
+      commands,
+      (one) => this.#encode(one),
+      ({ key, bytes }) => bytes?.length ?? key.length,
+    )
     for (const marker of keepExpiryMarkers(commands)) writes.push(marker)
     checkSize(writes, this.#replica)
     return writes
@@ -363,15 +366,7 @@ function checkSize(writes: readonly Write[], replica: Replica): void {
   const operation: Operation = { kind: 'write', writes }
   checkCapacity(operation, replica)
 
-  let size = 0
-  for (const { key, bytes } of writes) size += bytes?.length ?? key.length
-  checkBytes(size, MAX_VALUE_BYTES)
-  checkBytes(sizeOf({ operation }), MAX_COMMAND_BYTES)
-}
-
-function checkBytes(size: number, limit: number): void {
-  if (size <= limit) return
-  throw new TsunagiError('ERR_LIMIT', `the write has ${size} bytes, more than ${limit}: split it into smaller writes`)
+  if (sizeOf({ operation }) > MAX_COMMAND_BYTES) throw writeTooLarge(MAX_COMMAND_BYTES)
 }
 
 /** A lease that this node holds. */

@@ -1,5 +1,6 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { Limits } from '../../base/limits.ts'
+import { BUFFER_LIMITS, messageLimits } from '../term/encode-limits.ts'
 import type { AtomRefs } from '../term/encoder.ts'
 import { type Atom, isTuple, Pid, type Reference, type Term, tuple } from '../term/index.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
@@ -59,6 +60,7 @@ export class LinkSender {
   readonly #framing: Framing
   #isForTsunagi = false
   #maxMessageBytes = Number.POSITIVE_INFINITY
+  #encodeLimits = BUFFER_LIMITS
   #full = false
   /** The number of messages sent so far. */
   messages = 0
@@ -128,6 +130,8 @@ export class LinkSender {
   set maxMessageBytes(bytes: number) {
     this.#maxMessageBytes = bytes
     this.#mainWriter.maxMessageBytes = bytes
+    if (this.#isForTsunagi) this.#encodeLimits = messageLimits({ ...this.#limits, fragmentedBytes: bytes })
+    this.#mainWriter.out.limits = this.#encodeLimits
     this.#fragments.peerBytes = bytes
   }
 
@@ -395,6 +399,7 @@ export class LinkSender {
       markBytes: this.#isForTsunagi,
       nativeRecords,
     })
+    out.limits = this.#encodeLimits
     writer.types = this.#options.types
     writer.maxMessageBytes = this.#maxMessageBytes
     if ((this.#flags & BEAM_NODE_FLAGS) !== BEAM_NODE_FLAGS) writer.marks = 'none'

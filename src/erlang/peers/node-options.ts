@@ -26,6 +26,7 @@ import {
 } from '../../base/options.ts'
 import { type EpmdOptions, type ResolvedEpmdOptions, resolveEpmdOptions } from '../epmd/options.ts'
 import { checkTlsSource, type TlsSource } from '../link/tls-options.ts'
+import { messageLimits } from '../term/encode-limits.ts'
 import type { TermOptions } from '../term/index.ts'
 import { resolveTermOptions, TERM_OPTIONS } from '../term/term.ts'
 import { TypeRegistry, type Types, withTypes } from '../term/type-registry.ts'
@@ -222,6 +223,7 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
   const { epmd = {}, tls } = options
   if (epmd !== false) plainObject(epmd, 'epmd', 'an object of EPMD options, or false')
   const types = new TypeRegistry(options.types, name.full, resolved.logger)
+  types.messageLimits = messageLimits(resolved.limits)
   types.sendsInstances = oneOf('reject', 'json')(options.instances ?? 'reject', 'instances') === 'json'
   return {
     ...resolved,

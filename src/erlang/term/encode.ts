@@ -4,13 +4,14 @@ import { types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import type { Atom } from './atom.ts'
+import { BUFFER_LIMITS, DEFAULT_MESSAGE_LIMITS } from './encode-limits.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
 import { EncodeError, TOO_DEEP } from './errors.ts'
 import { toOutgoingTerm } from './json-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
 import { type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
-import type { TypeRegistry } from './type-registry.ts'
+import { type TypeRegistry, typesOf } from './type-registry.ts'
 import { Writer } from './writer.ts'
 
 /** Options of {@link encode}. */
@@ -85,6 +86,7 @@ export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer
   const context = acquireContext()
   context.encoder.stringKeys = options?.keys === 'strings'
   context.encoder.marks = 'non-terms'
+  context.writer.limits = BUFFER_LIMITS
   context.writer.u8(VERSION)
   const bytes = writeTerm(term, context)
   return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed)
@@ -99,6 +101,7 @@ export function encodeMarked(value: Sendable, options: EncodeOptions = {}, markB
   const context = acquireContext()
   context.encoder.stringKeys = options.keys === 'strings'
   context.encoder.markBytes = markBytes
+  context.writer.limits = typesOf(options)?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
   context.writer.u8(VERSION)
   return writeTerm(term, context)
 }
@@ -120,7 +123,7 @@ export interface EncodedTermOptions extends EncodeOptions {
  * Encodes a term once, so that it can be sent in several messages. The result can be used in place of the term.
  *
  * @throws EncodeError (`ERR_ENCODE`) with the path to the value that cannot be encoded, or that a BEAM node cannot
- *   hold.
+ *   hold; TsunagiError `ERR_LIMIT` if no Tsunagi node would accept it
  */
 export function encodeTerm(value: Term, options: EncodedTermOptions = {}, registry?: TypeRegistry): EncodedTerm {
   const term = toOutgoingTerm(value, options)
@@ -129,6 +132,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   const forTsunagi = options.forTsunagi === true
   const refs = forTsunagi ? undefined : new AtomList()
 
+  context.writer.limits = forTsunagi ? (registry?.messageLimits ?? DEFAULT_MESSAGE_LIMITS) : BUFFER_LIMITS
   encoder.refs = refs
   encoder.sets = undefined
   encoder.types = registry
@@ -139,7 +143,13 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.anyKeys = options.anyKeys === true
 
   const bytes = writeTerm(term, context)
-  return new EncodedTerm(bytes, refs ? [...refs.atoms] : NO_ATOMS, refs ? [...refs.keys] : NO_ATOMS, encoder.sets)
+  return new EncodedTerm(
+    bytes,
+    refs ? [...refs.atoms] : NO_ATOMS,
+    refs ? [...refs.keys] : NO_ATOMS,
+    encoder.parts,
+    encoder.sets,
+  )
 }
 
 /** Collects the atoms in an encoded term. */
@@ -208,7 +218,8 @@ function locate(value: unknown, path: string, depth: number, probe: EncodeContex
 
 function* children(value: object): Iterable<[string, unknown]> {
   if (Array.isArray(value)) {
-    for (let i = 0; i < value.length; i++) yield [`[${i}]`, value[i]]
+    // Encoding has failed at the first hole, if not before, and a sparse array can have billions of them.
+    for (let i = 0; i < value.length && i in value; i++) yield [`[${i}]`, value[i]]
   } else if (value instanceof ImproperList) {
     for (let i = 0; i < value.elements.length; i++) yield [`[${i}]`, value.elements[i]]
     yield ['.tail', value.tail]

@@ -328,6 +328,13 @@ const REGEXP_CHARACTER_PARTS = 10
 const UNICODE_PROPERTY_PARTS = 1_000
 const STRING_PROPERTY_PARTS = 100_000
 
+/** What a regular expression counts toward `limits.termCount`. */
+export function regExpParts(source: string, flags: string): number {
+  const properties = source.match(/\\[pP]\{/g)?.length ?? 0
+  const propertyParts = flags.includes('v') ? STRING_PROPERTY_PARTS : UNICODE_PROPERTY_PARTS
+  return source.length * REGEXP_CHARACTER_PARTS + properties * propertyParts
+}
+
 /**
  * The constructor only parses the pattern; V8 compiles it on first use. With the `v` flag, parsing a single
  * property such as `\p{RGI_Emoji}` takes milliseconds, so the work is charged first.
@@ -337,9 +344,7 @@ function toRegExp(fields: Struct, charge: (parts: number) => void): RegExp | und
   const flags = text(fields.flags)
   if (source === undefined || flags === undefined) return undefined
 
-  charge(source.length * REGEXP_CHARACTER_PARTS)
-  const properties = source.match(/\\[pP]\{/g)?.length ?? 0
-  charge(properties * (flags.includes('v') ? STRING_PROPERTY_PARTS : UNICODE_PROPERTY_PARTS))
+  charge(regExpParts(source, flags))
 
   try {
     return new RegExp(source, flags)

@@ -10,6 +10,7 @@ import { errorMessage, errorMessageWithName, OptionError } from '../../base/erro
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { fn, listOf, plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
+import { DEFAULT_MESSAGE_LIMITS } from './encode-limits.ts'
 import {
   aggregatedErrors,
   createError,
@@ -84,6 +85,8 @@ export class TypeRegistry {
   acceptsUnknown = false
   /** Whether typed calls send the instances of unregistered classes as plain objects. */
   sendsInstances = false
+  /** The limits for the values that this node encodes before it knows their receiver. */
+  messageLimits = DEFAULT_MESSAGE_LIMITS
   readonly #node: string
   readonly #logger: Logger
   readonly #codecs = new Map<string, TypeCodec>()

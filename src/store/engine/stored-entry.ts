@@ -4,6 +4,7 @@ import { detachBytes } from '../../base/detach-bytes.ts'
 import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
 import { asBuffer } from '../../base/layout.ts'
 import { withErrorPath } from '../../erlang/term/encode.ts'
+import { STORED_VALUE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { EncodedTerm, Encoder } from '../../erlang/term/encoder.ts'
 import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
@@ -25,13 +26,19 @@ let spareWriter: Writer | undefined
  *
  * @param isOwned whether to allocate dedicated memory, so that the buffer can be transferred to another thread.
  *   Otherwise small buffers come from Node's shared pool
- * @throws EncodeError with the path to the field that cannot be encoded
+ * @throws EncodeError with the path to the field that cannot be encoded; TsunagiError `ERR_LIMIT`
  */
-export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Buffer<ArrayBuffer> {
+export function encodeValue(
+  given: Term,
+  terms: TermOptions,
+  isOwned = true,
+  limits = STORED_VALUE_LIMITS,
+): Buffer<ArrayBuffer> {
   // An import passes stored bytes, which must not be converted again.
   const value = given instanceof EncodedTerm ? given : toOutgoingTerm(given, terms)
   const writer = spareWriter ?? new Writer(INITIAL_BUFFER_BYTES)
   spareWriter = undefined
+  writer.limits = limits
   const encoder = new Encoder(writer)
   encoder.markBytes = true
   encoder.types = typesOf(terms)

@@ -4,6 +4,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
 import { threadPrograms } from '../../base/thread-programs.ts'
 import { abortable, deferred, withTimeout } from '../../base/wait.ts'
+import { DEFAULT_MESSAGE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { decode, EncodeError, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Compilable } from './compile.ts'
@@ -42,7 +43,7 @@ export class FunctionThreads {
     signal: AbortSignal,
     limits: { readonly clock: Clock; readonly timeout: number; readonly signal: AbortSignal | undefined },
   ): Promise<Term> {
-    const encoded = encodeValue(args as readonly Term[], {})
+    const encoded = encodeValue(args as readonly Term[], {}, true, DEFAULT_MESSAGE_LIMITS)
     const thread = await this.#acquire(signal, encoded.length)
     try {
       await abortable(thread.started, signal)
@@ -289,7 +290,7 @@ const BUILT_IN_ERRORS: Readonly<Record<string, new (message: string) => Error>> 
 export function describeThrown(value: unknown, depth = 0): Thrown {
   try {
     if (value instanceof Error) return describeError(value, depth)
-    return { kind: 'term', bytes: encodeValue(value as Term, {}) }
+    return { kind: 'term', bytes: encodeValue(value as Term, {}, true, DEFAULT_MESSAGE_LIMITS) }
   } catch {
     return { kind: 'other', text: safeString(value) }
   }

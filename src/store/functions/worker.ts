@@ -2,7 +2,9 @@
  * The entry point of the worker threads in `function-threads.ts`. Compiles each function once and runs one call at a
  * time.
  */
+
 import { parentPort } from 'node:worker_threads'
+import { DEFAULT_MESSAGE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import { type CompiledFunction, compile } from './compile.ts'
@@ -30,7 +32,7 @@ async function run({ key, what, args }: ThreadRequest): Promise<ThreadReply> {
   }
 
   try {
-    return { type: 'result', bytes: encodeValue(result as Term, {}) }
+    return { type: 'result', bytes: encodeValue(result as Term, {}, true, DEFAULT_MESSAGE_LIMITS) }
   } catch (error) {
     const { message, path = '' } = error as Error & { path?: string }
     // Strip the path from the EncodeError's message, because recreating the error appends it again.

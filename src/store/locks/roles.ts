@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { PrefixIndex } from '../../base/prefix-index.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import {
@@ -160,6 +161,8 @@ export class Roles {
   readonly #candidates: Candidates
   readonly #onLost: (error: Error) => void
   readonly #requests = new Map<string, RoleRequest>()
+  /** The requests that have been granted and not yet released, by their description. */
+  readonly #granted = new Map<string, Set<RoleRequest>>()
   readonly #listeners = new PrefixIndex<(queue: string) => void>()
   /** The number of candidate keys whose deletion is in flight. */
   #pendingDeletes = 0
@@ -335,6 +338,7 @@ export class Roles {
     } finally {
       removeAbortCallback(signal, onAbort)
       this.#requests.delete(key)
+      if (request.fence > 0) this.#released(request)
       request.onStopped?.()
       // A caller that has canceled its wait, or could not even join the queue, gets its error without a further delay.
       const isQueued = request.fence > 0 || (!request.isAborted && this.#core.live(key) !== undefined)
@@ -471,9 +475,7 @@ export class Roles {
     const limited = count < concurrency ? ', and a holder or an earlier waiter has a lower `concurrency`' : ''
     if (count > 1) return `${count} callers hold it${limited}`
 
-    const isUnreleased = ({ description, fence, isAborted }: RoleRequest): boolean =>
-      description === request.description && fence > 0 && isAborted
-    return [...this.#requests.values()].some(isUnreleased)
+    return [...(this.#granted.get(request.description) ?? [])].some(({ isAborted }) => isAborted)
       ? 'this node has lost it earlier, and must release that handle first'
       : `${node ?? 'no node'} holds it`
   }
@@ -538,13 +540,26 @@ export class Roles {
       case 'renew':
         return void this.#renew()
       case 'granted':
-        return this.#requests.get(action.key)?.grant(action.fence)
+        return this.#grant(action.key, action.fence)
       case 'lost':
         return this.#lose(action.key, action.loss)
       case 'changed':
         for (const listener of this.#listeners.matching(action.queue)) listener(action.queue)
         return
     }
+  }
+
+  #grant(key: string, fence: number): void {
+    const request = this.#requests.get(key)
+    if (request === undefined) return
+    getOrAdd(this.#granted, request.description, () => new Set()).add(request)
+    request.grant(fence)
+  }
+
+  #released(request: RoleRequest): void {
+    const granted = this.#granted.get(request.description)
+    granted?.delete(request)
+    if (granted?.size === 0) this.#granted.delete(request.description)
   }
 
   #lose(key: string, loss: LossReason): void {

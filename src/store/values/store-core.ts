@@ -24,6 +24,7 @@ import type { StoreError } from '../engine/store-error.ts'
 import { unsupported } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
+import { PendingWrites } from './pending-writes.ts'
 import { ReadBarrier } from './read-barrier.ts'
 
 /** The result of `store.entry`. */
@@ -163,6 +164,7 @@ export class StoreCore {
   }
   /** For each running `clear`, the keys that this node has put since it was called. */
   readonly clears = new Set<Set<string>>()
+  readonly pendingWrites = new PendingWrites()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
   readonly #onConsistentRead: (isCurrent: boolean) => void
@@ -250,9 +252,9 @@ export class StoreCore {
     this.#features = engineFeatures(engine)
   }
 
-  /** Like {@link StoreEngine.submit}, for a write with a caller's signal. */
+  /** Like {@link StoreEngine.submit}, for a write with a caller's signal. @throws TsunagiError `ERR_LIMIT` */
   submit(command: Parameters<StoreEngine['submit']>[0], options: SubmitOptions | undefined): Promise<Applied> {
-    return submitAbortable(options?.signal, () => this.engine.submit(command, options))
+    return this.pendingWrites.track(() => submitAbortable(options?.signal, () => this.engine.submit(command, options)))
   }
 
   /** See `Values.catchUp`. */

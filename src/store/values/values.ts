@@ -1,6 +1,7 @@
 // An engine often resolves several writes at once, and their callers must resume in that order. So every kind of write
 // resolves exactly two microtasks after the engine's promise. One more `await` on any path would let later writes
 // overtake it, which `write-order.test.ts` detects.
+
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, duration, fn, instance, integer, rejectArgument, rejectUnknownOptions } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
@@ -15,6 +16,7 @@ import { rejectExpiredVersion, submitKeepingExpiry } from './conditional-writes.
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
+import { UPDATE_WEIGHT } from './pending-writes.ts'
 import {
   catchUpForRead,
   checkReadOptions,
@@ -550,7 +552,8 @@ export class Values {
       by: details?.by,
       checksResult: details?.checksResult === true,
     }
-    return this.#updates.add(this.#engineKey(key), request, resolveSubmitOptions(this.#core, options))
+    const [engineKey, submitOptions] = [this.#engineKey(key), resolveSubmitOptions(this.#core, options)]
+    return this.#core.pendingWrites.track(() => this.#updates.add(engineKey, request, submitOptions), UPDATE_WEIGHT)
   }
 
   #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {

@@ -3,7 +3,7 @@ import { Readable } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
 import type { CallHeader } from '../../../src/actors/protocol/wire.ts'
 import { ReplyCache, type StoredReplies } from '../../../src/actors/records/reply-cache.ts'
-import { encodeCallValue } from '../../../src/calls/protocol/call-values.ts'
+import { AnyKeysTerm, encodeCallValue } from '../../../src/calls/protocol/call-values.ts'
 import { decodeValue, encodeValue } from '../../../src/calls/protocol/wire.ts'
 import { Actor, atom, currentCall, silentLogger, withOptions } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
@@ -231,7 +231,7 @@ it("an actor's stored result keeps its long keys, and is an error for an older h
 
   const stored = decodeValue(encodeValue(cache.toStored()).bytes) as StoredReplies[]
   expect(stored[0]?.[3][0]?.slice(0, 3)).toMatchObject([1, true, { code: 'ERR_UNSUPPORTED' }])
-  expect(new ReplyCache(stored).check(header)).toStrictEqual([1, false, result])
+  expect(new ReplyCache(stored).check(header)).toStrictEqual([1, false, new AnyKeysTerm(result.bytes, [], [])])
 })
 
 it('the error for an instance advises the `instances` option only if that helps', async () => {

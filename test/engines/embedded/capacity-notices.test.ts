@@ -40,11 +40,11 @@ it('a store is full from 70% of the memory until 65%, and warns again only after
   expect([0.46, 0.5, 0.44, 0.49, 0.5].map(warningsAt)).toEqual([1, 1, 1, 1, 2])
 })
 
-it("a share of the container's memory is described as that of the stores' data alone", () => {
+it("a warning about the container's memory names the limit and the remedies", () => {
   const { isFullAt, usage, warn } = setUp()
   usage.resource = 'memory'
   isFullAt(0.5)
-  expect(warn.mock.lastCall?.[1]).toMatch(/50% of its 1024 MiB memory limit for the stores' data alone.*`maxBytes`/)
+  expect(warn.mock.lastCall?.[1]).toMatch(/50% of its 1024 MiB memory limit.*`maxBytes`/)
 })
 
 it('a full node repeats its notice once per heartbeat, and withdraws it once', () => {

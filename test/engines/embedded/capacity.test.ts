@@ -117,10 +117,11 @@ describe('the loader of a full store', () => {
 
 describe('the memory gauge', () => {
   function createGauge(memoryMiB = 10_000) {
-    const heap = { usedMiB: 0, collect: (): void => {} }
+    const heap = { usedMiB: 0, rssMiB: 0, collect: (): void => {} }
     const gauge = new MemoryGauge({
       heapLimitBytes: () => 100 * MiB,
       heapUsedBytes: () => heap.usedMiB * MiB,
+      rssBytes: () => heap.rssMiB * MiB,
       memoryLimitBytes: () => memoryMiB * MiB,
       afterCollection: (callback) => {
         heap.collect = callback
@@ -166,6 +167,27 @@ describe('the memory gauge', () => {
     heap.collect()
 
     expect(gauge.usage().share).toBeLessThan(0.01)
+  })
+
+  it('counts the whole process once the stores are large, but not memory that deletions have freed', () => {
+    const { gauge, heap } = createGauge(1000)
+    let store = storeOf(0)
+    gauge.add(() => store)
+    const percentAt = ([storeMiB, rssMiB]) => {
+      store = storeOf(0, storeMiB * MiB)
+      heap.rssMiB = rssMiB
+      return Math.round(gauge.usage().share * 100)
+    }
+
+    const steps = [
+      [50, 450],
+      [300, 700],
+      [200, 700], // The allocator keeps the deleted values' memory,
+      [200, 650], // returns some of it,
+      [250, 650], // and reuses the rest.
+      [250, 800],
+    ]
+    expect(steps.map(percentAt)).toEqual([5, 70, 60, 60, 65, 80])
   })
 
   it('compares values outside the heap with the memory of the container', () => {

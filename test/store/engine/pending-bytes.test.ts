@@ -1,9 +1,11 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { PendingBytes } from '../../../src/store/engine/pending-bytes.ts'
 import { randomRuns, sum, takeAny } from '../../support/random-runs.ts'
 
-const LIMIT_BYTES = 2 ** 30
+vi.mock('../../../src/base/heap.ts', () => ({ heapLimitBytes: () => 64 * 2 ** 20 }))
+
+const LIMIT_BYTES = 32 * 2 ** 20
 
 it('only pending writes count toward the limit, whether the others have succeeded, failed or thrown', async () => {
   for (const random of randomRuns(5)) {

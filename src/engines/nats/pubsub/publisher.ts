@@ -4,6 +4,7 @@ import type { Limits } from '../../../base/limits.ts'
 import { setLatest } from '../../../base/maps.ts'
 import { queueMicrotask } from '../../../base/timers.ts'
 import { encodeTerm, withErrorPath } from '../../../erlang/term/encode.ts'
+import { DEFAULT_MESSAGE_LIMITS } from '../../../erlang/term/encode-limits.ts'
 import { Encoder } from '../../../erlang/term/encoder.ts'
 import type { Term } from '../../../erlang/term/index.ts'
 import type { TypeRegistry } from '../../../erlang/term/type-registry.ts'
@@ -161,6 +162,7 @@ export class NatsPublisher {
     if (out.bytes.length > MAX_REUSED_BUFFER_BYTES) out.bytes = Buffer.allocUnsafe(4096)
     this.#encoding = true
     try {
+      out.limits = this.#encoder.types?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
       out.position = 0
       out.u8(TERM_VERSION)
       this.#encoder.stringKeys = stringKeys
