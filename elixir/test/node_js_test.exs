@@ -27,7 +27,7 @@ defmodule NodeJSTest do
   end
 
   test "modules can require others by their path below the folder" do
-    assert NodeJS.call!("inner/by_path") == "from common.js"
+    assert NodeJS.call!("inner/by-path") == "from common.js"
   end
 
   test "finds the modules that elixir-nodejs finds" do
@@ -39,7 +39,7 @@ defmodule NodeJSTest do
   test "resolves modules in the same way when the pool has its own environment variables" do
     options = [path: "test/modules", name: NodeJSTest.WithEnv, pool_size: 1, env: [TZ: "UTC"]]
     start_supervised!({NodeJS.Supervisor, options}, id: :with_env)
-    assert NodeJS.call!("inner/by_path", [], name: NodeJSTest.WithEnv) == "from common.js"
+    assert NodeJS.call!("inner/by-path", [], name: NodeJSTest.WithEnv) == "from common.js"
   end
 
   test "has pools with a name, and stops the one without" do

@@ -1,6 +1,6 @@
 export const add = (a, b) => a + b
 export const echo = (x) => x
-export const typeOf = (x) => Object(x).constructor.name
+export const typeOf = (x) => new Object(x).constructor.name
 export const wait = (ms, x) => new Promise((resolve) => setTimeout(resolve, ms, x))
 export const pid = () => process.pid
 export const environment = (name) => process.env[name]
@@ -29,7 +29,10 @@ export const pass = (name) =>
   new Promise((resolve) => {
     open[name] = resolve
   })
-export const opened = (name) => open[name] !== undefined && (open[name](name), true)
+export function opened(name) {
+  open[name]?.(name)
+  return open[name] !== undefined
+}
 export const buffer = (bytes) => Buffer.from(bytes)
 
 let count = 0

@@ -18,7 +18,7 @@ export async function* count(to, name) {
   }
 }
 /** Yields one item, and waits for ever. */
-export async function* stall(name) {
+export async function* stall() {
   yield process.pid
   await new Promise(() => {})
 }
