@@ -38,13 +38,10 @@ export class MemoryCluster {
     return {
       name: 'memory',
       capabilities: {
-        durability: ['local'],
         loader: false,
         members: false,
-        atomicBatch: true,
         disk: false,
         conflicts: false,
-        functions: true,
       },
       open: (context) => new MemoryEngine(this, context),
       same: () => true,
@@ -158,6 +155,18 @@ export class MemoryEngine implements StoreEngine {
     )
   }
 
+  /** All stores share one table, so none lags behind. */
+  async catchUp(): Promise<void> {}
+
+  /** Leaves increments to the store's compare-and-set. */
+  async increment(): Promise<undefined> {}
+
+  async invalidateLeases(): Promise<Version> {
+    return (await this.submit({ kind: 'batch', writes: [] })).version
+  }
+
+  async raiseFence(): Promise<void> {}
+
   async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {
     for (;;) {
       if (this.#closed) throw new TsunagiError('ERR_CLOSED', 'closed')
@@ -214,6 +223,7 @@ export class MemoryEngine implements StoreEngine {
         settle({ kind: 'entry', entry })
         return entry
       },
+      isInvalidated: async () => false,
       fail: (message) => settle(new StoreError('ERR_COMPUTE', message, { key, node: this.context.host.name })),
       release: () => settle(undefined),
     }

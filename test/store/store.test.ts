@@ -383,7 +383,6 @@ describe('a store', () => {
   })
 
   it.each([
-    [{ durability: 'all' }, 'ERR_UNSUPPORTED'],
     [{ members: ['a@b'] }, 'ERR_UNSUPPORTED'],
     [{ directory: '/x' }, 'ERR_UNSUPPORTED'],
     [{ lease: 5 }, 'ERR_INVALID_OPTION'],

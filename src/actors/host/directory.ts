@@ -113,7 +113,7 @@ async function* findOtherClasses(core: StoreCore, isKnown: (className: string) =
 
   async function* skipScan() {
     for (let start = RECORD_PREFIX; ; ) {
-      const [first] = (await core.remote?.range?.({ start, end: RECORDS_END, reverse: false, limit: 1 })) ?? []
+      const [first] = (await core.remote?.range({ start, end: RECORDS_END, reverse: false, limit: 1 })) ?? []
       if (first === undefined) return
 
       const name = classOf(first[0])

@@ -125,7 +125,6 @@ function openStore(node: ActorNode, given: StoreOptions & { readonly name: strin
 
   const { core } = storeInternals(store)
   const { maxBytes, maxEntries } = core.options.engineOptions
-  core.checkEphemeral('actors')
   if ((maxBytes ?? maxEntries) === undefined) return store
   throw new TsunagiError(
     'ERR_UNSUPPORTED',

@@ -2,7 +2,6 @@ import { getOrAdd } from '../../base/maps.ts'
 import { yieldToEventLoop } from '../../base/timers.ts'
 import { STORAGE_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Entry, EntryPage, KeyRange } from '../../store/engine/engine.ts'
-import { unsupported } from '../../store/engine/store-error.ts'
 import type { StoreCore } from '../../store/values/store-core.ts'
 import { compareKeys, rangeAfter } from '../api/key-order.ts'
 
@@ -24,8 +23,7 @@ export class StorageIndex {
   /** Like `RemoteValues.range`, for a range within one actor's storage. */
   async range(range: KeyRange): Promise<EntryPage> {
     const core = this.#core
-    if (core.remote?.range !== undefined) return core.remote.range(range)
-    if (core.remote !== undefined) throw unsupported(core.options.engine.name, 'storage.list()')
+    if (core.remote !== undefined) return core.remote.range(range)
 
     this.#built ??= this.#build()
     await this.#built

@@ -109,7 +109,7 @@ async function withOwnStore<T>(
     // Loading a large directory can take longer than any sensible timeout.
     core.finishLoading()
     await store.ready({ timeout })
-    return await action(localSteps(core, { raiseFence: async (floor) => core.features.raiseFence(floor) }))
+    return await action(localSteps(core, { raiseFence: async (floor) => core.engine.raiseFence(floor) }))
   } finally {
     await node.close()
   }

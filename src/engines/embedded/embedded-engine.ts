@@ -48,15 +48,11 @@ import { ValueFetcher } from './value-fetcher.ts'
 const factory: EngineFactory = Object.freeze<EngineFactory>({
   name: 'mesh',
   capabilities: Object.freeze({
-    durability: ['local', 'majority', 'all'] as const,
     loader: true,
     members: true,
-    atomicBatch: true,
     disk: true,
     conflicts: true,
-    functions: true,
   }),
-  ephemeral: true,
   limits: true,
   keep: true,
   open: (context) => new EmbeddedStoreEngine(context),
@@ -82,7 +78,6 @@ const IDLE_CPU_FRACTION = 0.1
  * batched until the end of each event loop turn.
  */
 export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
-  readonly incrementKeepsExpiry = true
   readonly description: string
   readonly needsQuorum: boolean
   hasMergeableWrites = false

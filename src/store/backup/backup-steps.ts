@@ -37,7 +37,7 @@ export function localSteps(core: StoreCore, host: ImportHost): BackupSteps {
     },
     writePage: (entries) => started(importing).write(entries),
     finishImport: () => started(importing).finish(),
-    raiseFence: async (floor) => core.features.raiseFence(floor),
+    raiseFence: async (floor) => core.engine.raiseFence(floor),
   }
 }
 

@@ -58,17 +58,17 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
 
 /** Resolves when reads reflect every acknowledged write. Unlike a consistent read, never settles for the local copy. */
 export async function catchUp(core: StoreCore): Promise<void> {
-  const { clock, features, options } = core
+  const { clock, options } = core
   await core.ready({})
   if (core.remote !== undefined) return
 
   const limits = { clock, timeout: defaultTimeout(options.engineOptions) }
-  await withTimeout(limits, `the store ${options.name} did not catch up`, (signal) => features.catchUp(signal))
+  await withTimeout(limits, `the store ${options.name} did not catch up`, (signal) => core.engine.catchUp(signal))
 }
 
-async function currentFence({ engine, options }: StoreCore): Promise<number> {
+async function currentFence({ engine }: StoreCore): Promise<number> {
   const { epoch, sequence, server } = engine.status()
-  if (server === undefined || !options.engine.ephemeral) return toFencingToken({ epoch, sequence })
+  if (server === undefined) return toFencingToken({ epoch, sequence })
 
   // A node is not told about all of a server's writes, so only a new write reveals the latest version. Even a full
   // server accepts a deletion.

@@ -98,7 +98,7 @@ export class StoreImport {
       else this.#position = this.#resumePosition(decode(marker.bytes))
     }
 
-    const floor = core.options.engine.ephemeral ? this.#fenceFloor() : 0
+    const floor = this.#fenceFloor()
     if (floor > 0) await this.#host.raiseFence(floor)
     if (toFencingToken(await this.#saveProgress()) <= floor) {
       throw backupError(`the fencing tokens of the store ${core.options.name} could not be raised: try again`)

@@ -14,20 +14,14 @@ export type Durability = 'local' | 'majority' | 'all'
 
 /** The features that an engine supports. `node.store` throws `ERR_UNSUPPORTED` for an unsupported option. */
 export interface StoreCapabilities {
-  /** The supported values of `durability`. */
-  readonly durability: readonly Durability[]
   /** Whether the `loader` option is supported. */
   readonly loader: boolean
   /** Whether the `members` option is supported. */
   readonly members: boolean
-  /** Whether batches are atomic, so that either all of their writes take effect or none do. */
-  readonly atomicBatch: boolean
   /** Whether the `directory` option is supported. */
   readonly disk: boolean
   /** Whether a `conflict` event is emitted for each value that is discarded after a partition. */
   readonly conflicts: boolean
-  /** Whether distributed functions are supported. */
-  readonly functions: boolean
 }
 
 /** An immutable entry in this node's copy of the store. */
@@ -80,7 +74,7 @@ export interface Put extends Lifetime {
   readonly ephemeral?: boolean | undefined
   /**
    * The part of the `expected` entry that carries over exactly; an ephemeral entry also keeps its owner. `value`, `ttl`
-   * and `stale` hold this node's view of that part, so an engine that ignores this field is only less precise.
+   * and `stale` hold this node's view of that part.
    */
   readonly keep?: 'expiry' | 'value' | undefined
   /** The `expected` entry is ephemeral, and keeps its owner even without `keep`. */
@@ -228,9 +222,9 @@ export interface Lease {
   complete(value: Term, options?: Lifetime & SubmitOptions): Promise<Entry>
   /**
    * Whether the key has been deleted since the lease was granted. If the computation has failed, the reads that
-   * joined it late then compute the value again. Without this method, they get its error.
+   * joined it late then compute the value again.
    */
-  isInvalidated?(options: WaitOptions): Promise<boolean>
+  isInvalidated(options: WaitOptions): Promise<boolean>
   /** Rejects all waiting callers with `ERR_COMPUTE` and this message. Nothing is stored. */
   fail(message: string): void
   /** Passes the lease to the next waiting caller. */
@@ -367,9 +361,9 @@ export interface RemoteValues {
   scan(prefix: string, withValues: boolean): AsyncIterable<EntryPage>
   /**
    * Reads the first page of a range's live entries, with their values. It may be shorter than `limit`, and is empty only
-   * if the range is. Only the first 1,024 bytes of a key determine its order. Actors' storage requires this method.
+   * if the range is. Only the first 1,024 bytes of a key determine its order.
    */
-  range?(range: KeyRange): Promise<EntryPage>
+  range(range: KeyRange): Promise<EntryPage>
   /**
    * Starts reporting changes under a prefix to the observer, and returns a lazy scan of the existing entries. A page is
    * yielded only after the changes that it reflects have been reported.
@@ -419,12 +413,11 @@ export interface StoreEngine {
   fetch?(key: string, options?: WaitOptions): Promise<void>
   /**
    * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
-   * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads,
-   * and strict reads reject.
+   * call. Once the signal has aborted, the result is ignored.
    *
    * @param isStrict the engine must not rely on a lease. The store retries any error but `ERR_STORE_REFUSED`
    */
-  catchUp?(signal: AbortSignal, isStrict?: boolean): Promise<void>
+  catchUp(signal: AbortSignal, isStrict?: boolean): Promise<void>
   /**
    * Whether this node's copy may be far out of date and is expected to catch up, for example after a pause. Consistent
    * reads then wait for `catchUp` beyond `readTimeout`.
@@ -446,14 +439,11 @@ export interface StoreEngine {
    * key has no expiry yet.
    *
    * Returns undefined and leaves the value unchanged if the engine cannot increment right now, if the key is ephemeral,
-   * or if the value or the sum is not a safe integer. The store then falls back to `submit`, as it does for engines
-   * without this method.
+   * or if the value or the sum is not a safe integer. The store then falls back to `submit`.
    *
    * @throws the same errors as `submit`
    */
-  increment?(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined>
-  /** Whether `increment` supports `keepsExpiry`. Otherwise the store uses `submit` for such increments. Default false. */
-  readonly incrementKeepsExpiry?: boolean
+  increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined>
   /** The {@link Entry.owner} of the ephemeral values that this node writes. */
   readonly owner?: Entry['owner']
   /**
@@ -465,11 +455,11 @@ export interface StoreEngine {
   /**
    * Treats the leases in a namespace as if their keys had been deleted. Resolves with the cutoff up to which `clear`
    * deletes values, once this node has applied it: no earlier lease can store a higher version, and this node's later
-   * writes get one. Without a cutoff, `clear` deletes the values that it knew. Throws the same errors as `submit`.
+   * writes get one. Throws the same errors as `submit`.
    *
    * @param namespace the prefix of the keys, whose remainder contains no U+0000
    */
-  invalidateLeases?(namespace: string, options: SubmitOptions): Promise<Version | undefined>
+  invalidateLeases(namespace: string, options: SubmitOptions): Promise<Version>
   /** Defined with `keep: 'none'`. */
   readonly remote?: RemoteValues | undefined
   /** Defined if an external server expires this node's ephemeral values and roles. */
@@ -477,7 +467,7 @@ export interface StoreEngine {
   /** Estimates the Unix time in milliseconds on the clock that expires values. Default: this node's clock. */
   wallClock?(): number
   /** Makes all later fencing tokens higher than `floor`. Throws the same errors as `submit`. */
-  raiseFence?(floor: number): Promise<void>
+  raiseFence(floor: number): Promise<void>
   /** Whether the observer has been notified of all changes of the table. Default true. */
   readonly isCurrent?: boolean
   status(): EngineStatus
@@ -490,11 +480,6 @@ export interface EngineFactory {
   /** For logs and `inspect`, such as `mesh`. */
   readonly name: string
   readonly capabilities: StoreCapabilities
-  /**
-   * Whether the engine supports ephemeral values and fenced writes, which locks, leaders and singletons require.
-   * Default false.
-   */
-  readonly ephemeral?: boolean
   /** Whether the `maxEntries` and `maxBytes` options are supported. Default false. */
   readonly limits?: boolean
   /** Whether `keep: 'used'` is supported, which requires {@link StoreEngine.fetch}. Default false. */

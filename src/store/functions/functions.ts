@@ -295,14 +295,14 @@ export class Functions {
 
   /** A definition is acknowledged before every node has it, so the loader or the server must confirm a miss. */
   #mayBeInTransit(name: string): boolean {
-    return !this.has(name) && this.#from !== undefined && this.#features.has.catchUp
+    return !this.has(name) && this.#from !== undefined
   }
 
   async #catchUp({ timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions = {}): Promise<void> {
     const limits = { timeout, clock: this.#context.clock, signal }
     await withTimeout(limits, 'the definitions did not arrive', async (limit) => {
       await this.#engine.ready({ timeout: Number.POSITIVE_INFINITY, signal: limit })
-      await this.#features.catchUp(limit)
+      await this.#engine.catchUp(limit)
     })
   }
 

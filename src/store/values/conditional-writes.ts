@@ -5,9 +5,8 @@ import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, StoreError } from '../engine/store-error.ts'
-import { encodeValue } from '../engine/stored-entry.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import { NO_VERSION, type Version } from '../engine/version.ts'
+import type { Version } from '../engine/version.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** How long to wait for a version that the loader has and this node does not. */
@@ -19,7 +18,7 @@ const CATCH_UP_TIMEOUT_MS = 5000
  *
  * @throws the same errors as `StoreEngine.submit`, but `ERR_VERSION` only if the caller made a write conditional
  */
-export function submitKeepingExpiry(
+export async function submitKeepingExpiry(
   core: StoreCore,
   writes: readonly (Put | Delete)[],
   options: SubmitOptions,
@@ -28,50 +27,32 @@ export function submitKeepingExpiry(
   const timeout = duration(options.timeout ?? defaultTimeout(core.options.engineOptions), 'timeout')
   const deadline = core.clock.now() + timeout
 
-  const submit = async (batch: readonly (Put | Delete)[]): Promise<Version> => {
-    for (;;) {
-      const { remote } = core.engine
-      const limits = { signal: options.signal, timeout: Math.max(0, deadline - core.clock.now()) }
-      const read = (write: Put | Delete) => (keepsExpiry(write) ? remote?.get(write.key, limits) : undefined)
-      const fetched = remote && (await Promise.all(batch.map(read)))
-      const attempt = batch.map((write, i) =>
-        keepsExpiry(write) ? withCurrentExpiry(core, write, fetched?.[i] ?? core.engine.read(write.key)) : write,
-      )
-      options.signal?.throwIfAborted()
-      try {
-        const timeLeft = Math.max(0, deadline - core.clock.now())
-        return (await core.engine.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
-      } catch (error) {
-        if (error === options.signal?.reason) throw abortedWriteError(error)
-        if (!isConflict(error) || batch.some(({ expected }) => expected !== undefined)) throw error
+  for (;;) {
+    const { remote } = core.engine
+    const limits = { signal: options.signal, timeout: Math.max(0, deadline - core.clock.now()) }
+    const read = (write: Put | Delete) => (keepsExpiry(write) ? remote?.get(write.key, limits) : undefined)
+    const fetched = remote && (await Promise.all(writes.map(read)))
+    const attempt = writes.map((write, i) =>
+      keepsExpiry(write) ? withCurrentExpiry(core, write, fetched?.[i] ?? core.engine.read(write.key)) : write,
+    )
+    options.signal?.throwIfAborted()
+    try {
+      const timeLeft = Math.max(0, deadline - core.clock.now())
+      return (await core.engine.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
+    } catch (error) {
+      if (error === options.signal?.reason) throw abortedWriteError(error)
+      if (!isConflict(error) || writes.some(({ expected }) => expected !== undefined)) throw error
 
-        const conflict = error as StoreError
-        const expected = attempt.find((write) => write.key === conflict.key && write.expected !== undefined)?.expected
-        await awaitConflictingWrite(core, conflict, expected === 'absent' ? undefined : expected)
-        if (core.clock.now() < deadline) continue
-        throw new TsunagiError(
-          'ERR_TIMEOUT',
-          `concurrent writes kept changing ${conflict.key} for ${Math.round(timeout)} ms`,
-        )
-      }
+      const conflict = error as StoreError
+      const expected = attempt.find((write) => write.key === conflict.key && write.expected !== undefined)?.expected
+      await awaitConflictingWrite(core, conflict, expected === 'absent' ? undefined : expected)
+      if (core.clock.now() < deadline) continue
+      throw new TsunagiError(
+        'ERR_TIMEOUT',
+        `concurrent writes kept changing ${conflict.key} for ${Math.round(timeout)} ms`,
+      )
     }
   }
-  return core.options.engine.capabilities.atomicBatch ? submit(writes) : submitOneByOne(core, writes, submit)
-}
-
-/**
- * Retrying a batch that is not atomic would repeat the writes that succeeded, so each write is retried alone. As in any
- * batch, nothing is written if a value cannot be encoded.
- */
-async function submitOneByOne(
-  core: StoreCore,
-  writes: readonly (Put | Delete)[],
-  submit: (batch: readonly (Put | Delete)[]) => Promise<Version>,
-): Promise<Version> {
-  for (const write of writes) if (write.kind === 'put') encodeValue(write.value, core.options.terms, false)
-  let version: Version | undefined
-  for (const write of writes) version = await submit([write])
-  return version as Version
 }
 
 /** An engine accepts an expired entry's version until it has removed the entry. @throws StoreError `ERR_VERSION` */
@@ -95,26 +76,6 @@ function withCurrentExpiry(core: StoreCore, write: Put, current: Entry | undefin
 
   const { ttl, stale } = lifetimeAfter(current, {}, core.wallClock())
   return { ...write, ttl, stale, expected, keepsOwner: current?.owner !== undefined }
-}
-
-/**
- * Resolves when this node's copy of a key reflects every write that was acknowledged before the call.
- *
- * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; engine errors
- */
-export async function catchUpOnKey(core: StoreCore, key: string, timeout: number): Promise<void> {
-  const { engine } = core
-  if (core.features.has.catchUp) return void (await core.catchUpStrictly({ timeout }))
-
-  // A write that expects an impossible version changes nothing, and its conflict reports the current version.
-  const known = engine.read(key)?.version
-  try {
-    await engine.submit({ kind: 'delete', key, expected: NO_VERSION }, { timeout })
-  } catch (error) {
-    if (!isConflict(error)) throw error
-    if (isSameVersion((error as StoreError).current, known)) return
-    await awaitConflictingWrite(core, error as StoreError, known)
-  }
 }
 
 /** Compares two versions, where undefined stands for a missing key. */

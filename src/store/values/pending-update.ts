@@ -119,7 +119,7 @@ export class Update extends Pending<StoreEntry> {
     this.#name = name
     this.change = change
     this.by = by
-    this.isForLoader = by !== undefined && core.features.has[keepsExpiry ? 'incrementKeepsExpiry' : 'increment']
+    this.isForLoader = by !== undefined
     this.isCaughtUp = core.remote !== undefined
     this.lifetime = lifetime
     this.hasOwnTtl = hasOwnTtl

@@ -118,7 +118,7 @@ export class ReadBarrier {
     const { signal } = batch.controller
     for (;;) {
       try {
-        await this.#features.catchUp(signal, true)
+        await this.#engine.catchUp(signal, true)
         return this.#loaderReplied()
       } catch (error) {
         if (hasCode(error, 'ERR_CLOSED') || hasCode(error, 'ERR_STORE_REFUSED')) throw error
@@ -135,9 +135,8 @@ export class ReadBarrier {
   }
 
   #catchUp(batch: Deferred<boolean>): void {
-    if (!this.#features.has.catchUp) return batch.resolve(false)
     const controller = new AbortController()
-    const caughtUp = this.#features.catchUp(controller.signal)
+    const caughtUp = this.#engine.catchUp(controller.signal)
 
     const timer = this.#whenStalled(() => {
       batch.resolve(false)

@@ -21,7 +21,6 @@ import type {
 } from '../engine/engine.ts'
 import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import type { StoreError } from '../engine/store-error.ts'
-import { unsupported } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
 import { PendingWrites } from './pending-writes.ts'
@@ -277,12 +276,11 @@ export class StoreCore {
   /**
    * Like {@link StoreCore.catchUp}, but never settles for the local copy.
    *
-   * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`, `ERR_UNSUPPORTED`; the signal's reason
+   * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
    */
   async catchUpStrictly({ timeout, signal }: WaitOptions = {}): Promise<true> {
     const { engine, options } = this
     if (engine.remote !== undefined) return true
-    if (!this.features.has.catchUp) throw unsupported(options.engine.name, "consistent: 'strict'")
 
     await this.#readBarrier.waitStrictly(timeout ?? defaultTimeout(options.engineOptions), signal)
     if (this.#closed) throw this.closedError()
@@ -414,12 +412,6 @@ export class StoreCore {
     for (const closer of [...this.#closers]) closer()
     this.#closers.clear()
     this.#listeners.clear()
-  }
-
-  /** @throws TsunagiError `ERR_UNSUPPORTED` if the engine has no ephemeral values, fences and locks */
-  checkEphemeral(what: string): void {
-    const { ephemeral = false, name } = this.options.engine
-    if (!ephemeral) throw unsupported(name, what)
   }
 
   closedError(): TsunagiError {

@@ -9,7 +9,7 @@ import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { readSnapshot, snapshotSize, takeSnapshot } from '../engine/value-snapshot.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
-import { awaitConflictingWrite, catchUpOnKey, isSameVersion } from './conditional-writes.ts'
+import { awaitConflictingWrite, isSameVersion } from './conditional-writes.ts'
 import { type Changed, deleteKey, KEEP_VALUE, noChange, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 
@@ -225,7 +225,7 @@ export class Updates {
     if (unconfirmed.length === 0) return []
 
     try {
-      await catchUpOnKey(this.#core, key, Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)))
+      await this.#core.catchUpStrictly({ timeout: Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)) })
       const isCurrent = isSameVersion(seen?.version, this.#core.engine.read(key)?.version)
       for (const update of unconfirmed) {
         update.isCaughtUp = true
@@ -254,7 +254,7 @@ export class Updates {
 
     const { lifetime, keepsExpiry, timeLeft } = first
     const options = { ...lifetime, ...first.options, keepsExpiry, timeout: timeLeft, signal: undefined }
-    const adder = this.#core.engine.remote ?? this.#core.features
+    const adder = this.#core.engine.remote ?? this.#core.engine
     const result = Number.isSafeInteger(by) ? await adder.increment(key, by, options) : undefined
     const { value: sum, expiresAt } =
       typeof result === 'object' ? result : { value: result, expiresAt: this.#core.live(key)?.expiresAt }

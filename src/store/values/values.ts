@@ -242,9 +242,9 @@ export class Values {
     rejectUndefinedCondition(options, 'expected', "Write `entry?.version ?? 'absent'`")
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
-    const submitOptions = resolveSubmitOptions(this.#core, options)
+    const submitOptions = resolveSubmitOptions(options)
     const lifetime = boolean(ephemeral ?? false, 'ephemeral')
-      ? resolveEphemeral(this.#core, options)
+      ? resolveEphemeral(options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
     rejectExpiredVersion(this.#core, write)
@@ -265,8 +265,7 @@ export class Values {
   }
 
   /**
-   * Writes and deletes several values atomically. An engine without the `atomicBatch` capability applies the changes
-   * one at a time. Throws the same errors as {@link Values.put}.
+   * Writes and deletes several values atomically. Throws the same errors as {@link Values.put}.
    *
    * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys. No key may be in both
    * @example
@@ -293,7 +292,7 @@ export class Values {
     const writes = [...puts, ...deletions]
     if (writes.length === 0) return undefined
 
-    const submitOptions = resolveSubmitOptions(this.#core, options)
+    const submitOptions = resolveSubmitOptions(options)
     if (puts.some(({ keep }) => keep !== undefined)) {
       const copies = writes.map((write) =>
         write.kind === 'put' ? { ...write, value: this.#copy(write.value) } : write,
@@ -355,7 +354,7 @@ export class Values {
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     rejectExpiredVersion(this.#core, write)
-    return (await this.#submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
+    return (await this.#submit(write, resolveSubmitOptions(options))).changed[0] === true
   }
 
   /**
@@ -366,7 +365,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
-    return countChanged(await this.#submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)))
+    return countChanged(await this.#submit({ kind: 'batch', writes }, resolveSubmitOptions(options)))
   }
 
   /**
@@ -380,7 +379,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const { opening } = this.#core
     if (opening !== undefined) return this.clear(await opening(options))
-    return clear(this.#core, this.#prefix, resolveSubmitOptions(this.#core, options))
+    return clear(this.#core, this.#prefix, resolveSubmitOptions(options))
   }
 
   /**
@@ -552,7 +551,7 @@ export class Values {
       by: details?.by,
       checksResult: details?.checksResult === true,
     }
-    const [engineKey, submitOptions] = [this.#engineKey(key), resolveSubmitOptions(this.#core, options)]
+    const [engineKey, submitOptions] = [this.#engineKey(key), resolveSubmitOptions(options)]
     return this.#core.pendingWrites.track(() => this.#updates.add(engineKey, request, submitOptions), UPDATE_WEIGHT)
   }
 

@@ -105,14 +105,13 @@ export function checkTtl(given: unknown, stale: number): number {
 }
 
 /** The store's default lifetime does not apply to ephemeral values. */
-export function resolveEphemeral(core: StoreCore, { ttl, stale }: WriteLifetime): Pick<Put, 'ttl' | 'ephemeral'> {
-  core.checkEphemeral('ephemeral')
+export function resolveEphemeral({ ttl, stale }: WriteLifetime): Pick<Put, 'ttl' | 'ephemeral'> {
   if (stale !== undefined) throw new OptionError('stale', stale, 'no `stale` for an ephemeral value')
   return { ttl: ttl === undefined ? undefined : checkTtl(ttl, 0), ephemeral: true }
 }
 
 /** Validates and returns the options that the engine needs for a write. */
-export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): SubmitOptions {
+export function resolveSubmitOptions(options: SubmitOptions): SubmitOptions {
   const { durability, fence, timeout, signal } = options
   rejectUndefinedCondition(options, 'fence', 'Write only while there is a fencing token')
   // Most writes set none of these.
@@ -121,7 +120,6 @@ export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): S
   const resolved: { -readonly [K in keyof SubmitOptions]: SubmitOptions[K] } = {}
   if (durability !== undefined) resolved.durability = checkDurability(durability, 'durability')
   if (fence !== undefined) {
-    core.checkEphemeral('fence')
     resolved.fence = integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
   }
   // This is a hot path, so it avoids `withoutUndefined`, which allocates an array per property.

@@ -79,7 +79,7 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
     },
   },
   {
-    name: 'supports the durability levels and options that it declares, and rejects the rest',
+    name: 'supports every durability level and the options that it declares, and rejects the rest',
     async check(trial) {
       const { capabilities } = trial
       const refused = (options: Omit<StoreOptions, 'engine'>): void => {
@@ -87,25 +87,22 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
       }
 
       const all: readonly Durability[] = ['local', 'majority', 'all']
-      for (const durability of all) if (!capabilities.durability.includes(durability)) refused({ durability })
       if (!capabilities.loader) refused({ loader: trial.name(0) })
       if (!capabilities.members) refused({ members: [trial.name(0)] })
       if (!capabilities.disk) refused({ directory: '/nowhere' })
       if (!trial.subject.engine.limits) refused({ maxEntries: 1 })
       if (!trial.subject.engine.keep) refused({ keep: 'used' })
-      if (!capabilities.functions) refused({ functions: { from: [trial.name(0)] } })
 
       const [a, b] = await trial.stores()
-      for (const durability of capabilities.durability) {
+      for (const durability of all) {
         await a.put('k', durability, { ...wait, durability })
         await until(b, 'the value has arrived', () => b.peek('k') === durability)
       }
     },
   },
   {
-    name: 'distributes functions, if supported',
+    name: 'distributes functions',
     async check(trial) {
-      if (!trial.capabilities.functions) return
       const from = [0, 1, 2].map((node) => trial.name(node))
       for (const keep of keepSettings(trial)) {
         const [a, b] = await trial.stores({ name: `keep-${keep}`, keep, functions: { from } })

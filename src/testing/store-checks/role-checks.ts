@@ -8,12 +8,11 @@ import { keepSettings, type StoreTrial, wait } from './trial.ts'
 
 type Check = (stores: [Store, Store, Store], trial: StoreTrial) => Promise<void>
 
-/** Runs a check with each `keep` setting, unless the engine has no ephemeral values. */
+/** Runs a check with each `keep` setting. */
 function roleCheck(name: string, check: Check): Expectation<StoreTrial> {
   return {
-    name: `${name}, if supported`,
+    name,
     async check(trial) {
-      if (!trial.subject.engine.ephemeral) return
       for (const keep of keepSettings(trial)) {
         const stores = await trial.stores({ name: `keep-${keep}`, keep })
         await check(stores, trial)

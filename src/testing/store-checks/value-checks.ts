@@ -222,10 +222,8 @@ export const VALUE_CHECKS: readonly Expectation<StoreTrial>[] = [
         entries.map(([, value]) => value),
       )
       await until(b, 'all values have arrived', () => entries.every(([key]) => b.has(key)))
-      if (trial.capabilities.atomicBatch) {
-        const versions = new Set(entries.map(([key]) => String(b.entry(key)?.version)))
-        strictEqual(versions.size, 1)
-      }
+      const versions = new Set(entries.map(([key]) => String(b.entry(key)?.version)))
+      strictEqual(versions.size, 1)
     },
   },
   {

@@ -114,6 +114,7 @@ export class Cluster implements AsyncDisposable {
       read: (key) => member.entries.get(key),
       entries: () => member.entries,
       ready: async () => {},
+      catchUp: async () => {},
     } as Partial<StoreEngine> as StoreEngine
   }
 }

@@ -4,7 +4,6 @@ import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { LockHandle, Singleton, Store } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
-import { MemoryCluster } from '../memory-engine.ts'
 import { openStores } from '../stores.ts'
 
 const NAMES = ['a', 'b', 'c']
@@ -45,16 +44,9 @@ describe('an ephemeral value', () => {
     await seen(() => expect([...c.keys()].sort()).toEqual(['kept', 'other']))
   })
 
-  it('requires engine support and rejects a stale period', async () => {
+  it('rejects a stale period', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
-    const store = node.store({ engine: new MemoryCluster().factory() })
-    const unsupported = { code: 'ERR_UNSUPPORTED' }
-    await expect(store.put('k', 1, { ephemeral: true })).rejects.toMatchObject(unsupported)
-    await expect(store.put('k', 1, { fence: 1 })).rejects.toMatchObject(unsupported)
-    await expect(store.lock('k', () => 1)).rejects.toMatchObject(unsupported)
-    expect(() => store.leader('k')).toThrow(expect.objectContaining(unsupported))
-    expect(() => store.singleton('k', () => {})).toThrow(expect.objectContaining(unsupported))
     await expect(node.store({ name: 'b' }).put('k', 1, { ephemeral: true, stale: 1 })).rejects.toThrow('stale')
   })
 })

@@ -5,7 +5,6 @@ import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import {
   awaitConflictingWrite,
-  catchUpOnKey,
   rejectExpiredVersion,
   submitKeepingExpiry,
 } from '../../../src/store/values/conditional-writes.ts'
@@ -16,7 +15,7 @@ const conflict = (sequence: number) =>
   new StoreError('ERR_VERSION', 'conflict', { key: 'a', current: version(sequence) })
 const PUT: Put = { kind: 'put', key: 'a', value: 1, keep: 'expiry' }
 
-function setUp(entry?: object, atomicBatch = true) {
+function setUp(entry?: object) {
   const [clock, listeners, status] = [new FakeClock(), new Set<() => void>(), { sequence: 1 }]
   const read = vi.fn().mockReturnValue(entry)
   const submit = vi.fn().mockResolvedValue({ version: version(9) })
@@ -28,7 +27,7 @@ function setUp(entry?: object, atomicBatch = true) {
     clock,
     closed: false,
     engine: { read, submit, status: () => status },
-    options: { terms: {}, engine: { capabilities: { atomicBatch } } },
+    options: { terms: {} },
     wallClock: () => 0,
     isExpired: ({ isExpired = false }) => isExpired,
     onKeyChange: (_key: string, listener: () => void) => listen(() => listener()),
@@ -77,13 +76,6 @@ it("a write is not retried after its deadline, or if the condition was its calle
   expect(await codes).toEqual(['ERR_TIMEOUT', 'ERR_VERSION'])
 })
 
-it('without atomic batches, each write is sent alone, and none if a value cannot be encoded', async () => {
-  const { sent, write } = setUp(undefined, false)
-  await expect(write(PUT, { ...PUT, value: (() => {}) as never })).rejects.toThrow()
-  await write(PUT, { ...PUT, key: 'b' })
-  expect(sent()).toMatchObject([[{ key: 'a' }], [{ key: 'b' }]])
-})
-
 it.each(['its value was deleted again', 'the store closes'])('the wait for a new key ends when %s', async (event) => {
   const { core, notify, status } = setUp()
   const waited = awaitConflictingWrite(core as never, conflict(2), undefined).then(() => 'ended')
@@ -120,14 +112,4 @@ it('a node without a local copy takes the version from the server, and retries w
   submit.mockRejectedValueOnce(conflict(2))
   await write(PUT)
   expect(sent()).toMatchObject([[{ expected: version(1) }], [{ expected: version(2) }]])
-})
-
-it.each([
-  [1, 'ended'],
-  [2, 'waiting'],
-])('catching up on a key waits only if the engine has a newer version than 1: %i', async (sequence, expected) => {
-  const { core, submit } = setUp({ version: version(1) })
-  submit.mockRejectedValueOnce(conflict(sequence))
-  const caughtUp = catchUpOnKey({ ...core, features: { has: {} } } as never, 'a', 1000).then(() => 'ended')
-  expect(await Promise.race([caughtUp, setImmediate('waiting')])).toBe(expected)
 })

@@ -3,9 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
-import { type EngineFactory, mesh } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
-import { Cluster } from '../../support/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 
 describeEveryEngine('updates', (open) => {
@@ -60,15 +58,4 @@ describeEveryEngine('updates', (open) => {
     await updater.increment('seat')
     expect(warn.mock.calls).toEqual([[expect.anything(), expect.stringContaining('"seat" is ephemeral')]])
   })
-})
-
-it('keeps a counter permanent on an engine whose increment ignores keepsExpiry', async () => {
-  await using cluster = await Cluster.create()
-  const open: EngineFactory['open'] = (context) => {
-    const engine = mesh().open(context)
-    return Object.assign(engine, { incrementKeepsExpiry: undefined, increment: () => expect.unreachable() })
-  }
-  const store = (await cluster.start('a')).store({ engine: { ...mesh(), open }, ttl: 600_000 })
-  await store.put('n', 1, { ttl: Number.POSITIVE_INFINITY })
-  expect(await store.increment('n', 1, { withExpiry: true })).toEqual({ value: 2, expiresAt: undefined })
 })

@@ -9,7 +9,6 @@ import { Cluster } from '../../support/cluster.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { seed } from '../../support/seed.ts'
 import { describeTools } from '../../support/tools.ts'
-import { MemoryCluster } from '../memory-engine.ts'
 import { openStores } from '../stores.ts'
 
 const HOUR_MS = 3_600_000
@@ -21,13 +20,6 @@ type Stores = readonly [Store, Store, ...Store[]]
 const COMMON = { heartbeat: 50, lease: 30_000 } as const
 const NAMES = ['a', 'b', 'c']
 const MEMBERS = NAMES.map((name) => `${name}@127.0.0.1`)
-
-async function openOn(cluster: Cluster, engine: () => EngineFactory): Promise<Stores> {
-  const nodes = [await cluster.start('a'), await cluster.start('b'), await cluster.start('c')]
-  const stores = nodes.map((node) => node.store({ engine: engine() }))
-  await Promise.all(stores.map((store) => store.ready({ timeout: 30_000 })))
-  return stores as unknown as Stores
-}
 
 /** Remaining lifetime in whole hours, so that the time a test takes does not matter. -1: no expiry. */
 function hoursLeft(values: Values, key: string): number {
@@ -88,8 +80,8 @@ const command: fc.Arbitrary<Command> = fc.oneof(
   })),
 )
 
-/** The tests that every kind of cluster must pass. `isExact`: a kept expiry does not move at all. */
-function keyCommands(open: (cluster: Cluster) => Promise<Stores>, { isExact = true } = {}): void {
+/** The tests that every kind of cluster must pass. */
+function keyCommands(open: (cluster: Cluster) => Promise<Stores>): void {
   let cluster: Cluster
   let stores: Stores
   let namespaces = 0
@@ -153,7 +145,7 @@ function keyCommands(open: (cluster: Cluster) => Promise<Stores>, { isExact = tr
 
     await expect.poll(() => nodes[0].peek('n')).toBe(20 * nodes.length)
     expect(['n', 'last', 'other'].map((key) => hoursLeft(nodes[0], key))).toEqual([1, 1, -1])
-    if (isExact) expect(['n', 'last'].map((key) => nodes[0].entry(key)?.expiresAt)).toEqual(before)
+    expect(['n', 'last'].map((key) => nodes[0].entry(key)?.expiresAt)).toEqual(before)
   })
 
   it('loses no increment to a concurrent expire', async () => {
@@ -216,11 +208,6 @@ describe('a store with members and lag', () => {
     async (cluster) =>
       (await openStores(cluster, NAMES, { heartbeat: 50, lease: 3000, members: MEMBERS, lag: 20 })).stores,
   )
-})
-
-describe('a custom engine that ignores `keep`', () => {
-  const memory = new MemoryCluster()
-  keyCommands((cluster) => openOn(cluster, () => memory.factory()), { isExact: false })
 })
 
 describe('key commands', () => {

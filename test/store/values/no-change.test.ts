@@ -53,7 +53,7 @@ function onEachEngine(open: OpenStores): void {
 describeEveryEngine('noChange', onEachEngine)
 
 describe('an update that returns noChange', () => {
-  /** Two stores with the same table, whose engine has no `catchUp`. */
+  /** Two stores with the same table. */
   async function open() {
     const cluster = await startCluster(2)
     const memory = new MemoryCluster()
@@ -114,8 +114,8 @@ describe('an update that returns noChange', () => {
 
   it('rejects if the value cannot be confirmed', async () => {
     await using scene = await open()
-    vi.spyOn(scene.engine, 'submit').mockRejectedValue(new TsunagiError('ERR_TIMEOUT', 'no reply'))
-    await expect(scene.store.update('k', keep)).rejects.toMatchObject({
+    vi.spyOn(scene.engine, 'catchUp').mockRejectedValue(new TsunagiError('ERR_TIMEOUT', 'no reply'))
+    await expect(scene.store.update('k', keep, { timeout: 50 })).rejects.toMatchObject({
       code: 'ERR_TIMEOUT',
       message: expect.stringContaining('returned noChange on a value that could not be confirmed'),
     })

@@ -20,7 +20,7 @@ function pairs(stores: readonly Store[]): [Store, Store][] {
   return stores.flatMap((a) => stores.filter((b) => b !== a).map((b): [Store, Store] => [a, b]))
 }
 
-/** Two stores with the same table, whose engine has no `catchUp`. */
+/** Two stores with the same table. */
 async function memoryStores() {
   const cluster = await startCluster(2)
   const memory = new MemoryCluster()

@@ -4,7 +4,6 @@ import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
 import { storeEngineChecks } from '../../../src/testing/store-engine-checks.ts'
-import { MemoryCluster } from '../../store/memory-engine.ts'
 import { Cluster } from '../../support/cluster.ts'
 
 /** Three connected nodes and an engine. */
@@ -20,14 +19,6 @@ async function world(engine: EngineFactory) {
     },
   }
 }
-
-describe('engine conformance: the in-memory test engine', () => {
-  for (const { name, run } of storeEngineChecks(() => world(new MemoryCluster().factory()))) {
-    it(name, async () => {
-      await expect(run()).resolves.toBeUndefined()
-    })
-  }
-})
 
 describe('engine conformance: the embedded engine', () => {
   for (const { name, run } of storeEngineChecks(() => world(mesh()))) {
