@@ -104,8 +104,8 @@ export async function within<T>(
 }
 
 /** Creates an `ERR_TIMEOUT` that names the server and its last failure. */
-function timeoutError({ context, pool }: Session, what: string, timeoutMs: number): TsunagiError {
-  const reason = pool.obstacle?.message ?? `it is waiting for ${pool.driver.address}`
+function timeoutError({ context, obstacle, pool }: Session, what: string, timeoutMs: number): TsunagiError {
+  const reason = obstacle ?? `it is waiting for ${pool.driver.address}`
   return new TsunagiError(
     'ERR_TIMEOUT',
     `the store ${context.name} ${what} within ${Math.round(timeoutMs)} ms: ${reason}`,

@@ -31,6 +31,10 @@ export type SessionLoss = 'rewound' | 'forgotten'
 
 /** Receives the events of a {@link Session}. */
 export interface SessionListener {
+  /** Returns a promise if no heartbeat may be sent until it has resolved. */
+  admit(): Promise<void> | undefined
+  /** Why {@link SessionListener.admit} is still waiting, if an operator has to act. */
+  obstacle(): string | undefined
   /** The version up to which the change log has been read. */
   cursor(): number
   /** The change log may have new rows. */
@@ -122,6 +126,11 @@ export class Session implements SessionLease {
 
   get isValid(): boolean {
     return this.context.clock.now() < this.#validUntil
+  }
+
+  /** The best explanation for a request that has had no reply. */
+  get obstacle(): string | undefined {
+    return this.#listener.obstacle() ?? this.pool.obstacle?.message
   }
 
   get isOutageLogged(): boolean {
@@ -247,6 +256,8 @@ export class Session implements SessionLease {
     const { pool } = this
     this.#isRenewing = true
     try {
+      const admitted = this.#listener.admit()
+      if (admitted !== undefined) await admitted
       do await this.#sendHeartbeat()
       while ((this.ref.joined === 0 || this.state?.isDeferred) && !this.signal.aborted)
     } catch (error) {

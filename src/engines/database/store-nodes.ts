@@ -1,5 +1,7 @@
 import { setLatest } from '../../base/maps.ts'
 import { hasCertainlyExited, processIdentity, workerThreadId } from '../../base/os-process.ts'
+import { version } from '../../base/version.ts'
+import { PROTOCOL_VERSION } from '../../erlang/peers/clusters.ts'
 import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../../store/engine/engine.ts'
 import { NODE_PREFIX } from './driver.ts'
@@ -12,8 +14,8 @@ const closedSessions = new Map<string, true>()
 
 /**
  * The nodes that have a store open. Each has two ephemeral keys under {@link NODE_PREFIX}: its session ID, and that ID
- * followed by its process identity and any worker thread's ID, each after U+0000. Both hold the node's name, which is
- * all that earlier releases can read.
+ * followed by its process identity, any worker thread's ID, its protocol version and its package version, each after
+ * U+0000. Both hold the node's name.
  */
 export class StoreNodes {
   readonly #session: Session
@@ -31,7 +33,7 @@ export class StoreNodes {
     this.#entries = entries
     this.#self = session.context.host.name
     this.#ownKey = NODE_PREFIX + session.ref.id
-    this.#processKey = [this.#ownKey, processIdentity(), workerThreadId() ?? []].flat().join('\0')
+    this.#processKey = [this.#ownKey, processIdentity(), workerThreadId() ?? '', PROTOCOL_VERSION, version].join('\0')
     session.signal.addEventListener('abort', () =>
       setLatest(closedSessions, this.#processKey, true, MAX_CLOSED_SESSIONS),
     )
@@ -51,6 +53,10 @@ export class StoreNodes {
     return [...this.#entries]
       .filter(([key]) => key !== this.#ownKey && parseKey(key).identity === undefined)
       .map(([, { bytes }]) => decode(bytes) as string)
+  }
+
+  get incompatible(): ListedNode[] {
+    return findIncompatible(Array.from(this.#entries, ([key, { bytes }]) => [key, bytes]))
   }
 
   /** The name of a session's node, or undefined if it is not listed. */
@@ -88,7 +94,32 @@ export class StoreNodes {
   }
 }
 
-function parseKey(key: string): { id: number; identity: string | undefined; thread: number | undefined } {
-  const [id, identity, thread] = key.slice(NODE_PREFIX.length).split('\0')
-  return { id: Number(id), identity, thread: thread ? Number(thread) : undefined }
+/** A node in a store's list. */
+export interface ListedNode {
+  readonly sessionId: number
+  readonly name: string
+  readonly version: string
+}
+
+/** Finds the nodes with another protocol version among a store's node keys. A 1.x node states no version. */
+export function findIncompatible(entries: readonly (readonly [key: string, bytes: Uint8Array])[]): ListedNode[] {
+  const keys = entries.map(([key, bytes]) => ({ ...parseKey(key), bytes }))
+  const versioned = new Map(keys.filter(({ protocol }) => protocol !== undefined).map((key) => [key.id, key]))
+  return keys
+    .filter(({ id, identity }) => identity === undefined && versioned.get(id)?.protocol !== PROTOCOL_VERSION)
+    .map(({ id, bytes }) => ({ sessionId: id, name: String(decode(bytes)), version: versioned.get(id)?.version ?? '1.x' }))
+}
+
+interface NodeKey {
+  readonly id: number
+  readonly identity: string | undefined
+  readonly thread: number | undefined
+  readonly protocol: number | undefined
+  readonly version: string | undefined
+}
+
+function parseKey(key: string): NodeKey {
+  const [id, identity, thread, protocol, version] = key.slice(NODE_PREFIX.length).split('\0')
+  const toNumber = (text: string | undefined): number | undefined => (text ? Number(text) : undefined)
+  return { id: Number(id), identity, thread: toNumber(thread), protocol: toNumber(protocol), version }
 }

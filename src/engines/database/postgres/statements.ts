@@ -68,6 +68,8 @@ export interface Statements {
   /** Store, the range of IDs, and the maximum number of rows. */
   readonly scanValues: string
   readonly scanSizes: string
+  /** Store. */
+  readonly liveSessions: string
   /**
    * The same, with arrays of bounds. A row ends with the number of its range, from 1. The ranges share their limit,
    * because the planner would otherwise expect to read a fixed share of the table for each.
@@ -185,6 +187,7 @@ export function createStatements(installation: Installation, lockTimeout: string
     getOne: `
       select coalesce(long_key, id), version, value, stale_at, expires_at, owner
       from ${entries} where ${isSameTable} and store = $1 and id = $2 and ${IS_LIVE}`,
+    liveSessions: `select id from ${sessions} where store = $1 and is_live and deadline > ${NOW}`,
     scanValues: scan('value', PAGE_BYTES),
     ranges: ranges('id'),
     rangesBackward: ranges('id desc'),

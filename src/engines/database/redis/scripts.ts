@@ -329,6 +329,14 @@ for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
 end
 return rows`
 
+const LIVE_SESSIONS = `${READ_ONLY}
+local ids, fields = {}, redis.call('HGETALL', meta .. ':sessions')
+for i = 1, #fields, 2 do
+  local session = cmsgpack.unpack(fields[i + 1])
+  if session.isLive and session.deadline > now then ids[#ids + 1] = fields[i] end
+end
+return ids`
+
 /** Arguments: the session, its `joined`, its acknowledged commit, and those of `readLog`. */
 const CHANGES = `#!lua flags=no-writes${READ_LOG}
 local lastCommit = string.match(redis.call('HGET', KEYS[1], 'commit:' .. ARGV[1]) or '0', '^%d+')
@@ -344,5 +352,6 @@ export const SCRIPTS = {
   heartbeats: HEARTBEATS,
   get: GET,
   scan: SCAN,
+  liveSessions: LIVE_SESSIONS,
   changes: CHANGES,
 }
