@@ -452,6 +452,7 @@ var defaults = {
 	connectionDataBytes: 16 * KiB
 };
 var defaultLimits = Object.freeze(defaults);
+64 * MiB;
 // node_modules/fastest-levenshtein/esm/mod.js
 /*! fastest-levenshtein
 
@@ -1299,6 +1300,27 @@ function* paired(pairs, between) {
 		yield [between, value];
 	}
 }
+// src/erlang/term/encode-limits.ts
+var BUFFER_LIMITS = {
+	bytes: 2 ** 31 - 2 ** 20,
+	parts: Number.POSITIVE_INFINITY,
+	explanation: "the most that one buffer can hold"
+};
+defaultLimits.termCount;
+function messageLimits({ fragmentedBytes, termCount }) {
+	return {
+		bytes: Math.min(BUFFER_LIMITS.bytes, Math.max(fragmentedBytes, defaultLimits.fragmentedBytes)),
+		parts: Math.max(termCount, defaultLimits.termCount),
+		explanation: "the most that a message can carry (limits.fragmentedBytes)"
+	};
+}
+messageLimits(defaultLimits);
+function tooManyBytes({ bytes, explanation }) {
+	return new TsunagiError("ERR_LIMIT", `a value is too large: its encoding exceeds ${bytes} bytes, ${explanation}`);
+}
+function tooManyParts({ parts }) {
+	return new TsunagiError("ERR_LIMIT", `${`a value has more than ${parts} elements and fields, so it could not be read back (limits.termCount)`}. Split it, or keep numbers in a typed array`);
+}
 // src/erlang/term/type-registry.ts
 var TYPES = Symbol("types");
 function typesOf(terms) {
@@ -1724,12 +1746,16 @@ function toError(fields) {
 var REGEXP_CHARACTER_PARTS = 10;
 var UNICODE_PROPERTY_PARTS = 1e3;
 var STRING_PROPERTY_PARTS = 1e5;
+function regExpParts(source, flags) {
+	const properties = source.match(/\\[pP]\{/g)?.length ?? 0;
+	const propertyParts = flags.includes("v") ? STRING_PROPERTY_PARTS : UNICODE_PROPERTY_PARTS;
+	return source.length * REGEXP_CHARACTER_PARTS + properties * propertyParts;
+}
 function toRegExp(fields, charge) {
 	const source = text(fields.source);
 	const flags = text(fields.flags);
 	if (source === void 0 || flags === void 0) return void 0;
-	charge(source.length * REGEXP_CHARACTER_PARTS);
-	charge((source.match(/\\[pP]\{/g)?.length ?? 0) * (flags.includes("v") ? STRING_PROPERTY_PARTS : UNICODE_PROPERTY_PARTS));
+	charge(regExpParts(source, flags));
 	try {
 		return new RegExp(source, flags);
 	} catch {
@@ -2926,6 +2952,7 @@ var Encoder = class {
 	anyKeys = false;
 	types;
 	sets;
+	parts = 0;
 	#isExact = false;
 	#marksWritten = 0;
 	#keysWritten = 0;
@@ -2937,7 +2964,13 @@ var Encoder = class {
 	write(value) {
 		this.#keysWritten = 0;
 		this.#hasDatePattern = false;
+		this.parts = 0;
 		this.#term(value, 0);
+		this.#countParts(0);
+	}
+	#countParts(count) {
+		this.parts += count;
+		if (this.parts > this.out.limits.parts) throw tooManyParts(this.out.limits);
 	}
 	#term(value, depth) {
 		if (typeof value === "string") return this.#string(value);
@@ -2976,6 +3009,7 @@ var Encoder = class {
 	}
 	#elements(elements, depth) {
 		if (depth >= 2e3) throw tooDeep();
+		this.#countParts(elements.length);
 		for (let i = 0; i < elements.length; i++) {
 			const element = elements[i];
 			if (element === void 0 && !(i in elements)) throw new EncodeError("an array with holes has no Erlang form");
@@ -3052,7 +3086,7 @@ var Encoder = class {
 	#string(value) {
 		const out = this.out;
 		const { length } = value;
-		out.ensure(5 + length * 3);
+		out.ensureText(5, value);
 		const { view, position } = out;
 		let written = 0;
 		if (length <= MAX_LOOP_CHARACTERS) for (; written < length; written++) {
@@ -3084,6 +3118,7 @@ var Encoder = class {
 		const { length } = list;
 		if (length === 0) return out.u8(106);
 		if (length <= 65535 && typeof list[0] !== "object" && isByteList(list, this.#keepsBigints())) {
+			this.#countParts(length);
 			out.ensure(3 + length);
 			out.u8(107);
 			out.u16(length);
@@ -3136,6 +3171,7 @@ var Encoder = class {
 			return this.#elements(Array.from(value.fields.values()), depth);
 		}
 		if (isAtom(value)) return this.atom(atom(value.name));
+		if (node_util.types.isRegExp(value)) this.#countParts(regExpParts(value.source, value.flags));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, "members" in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth);
 		throw unknownClass(value, this.types, this.#isExact);
@@ -3224,6 +3260,7 @@ var Encoder = class {
 		}
 	}
 	#structHeader(pairs) {
+		this.parts += this.markBytes ? pairs + 1 : pairs;
 		if (this.markBytes) {
 			this.out.tag32(116, pairs + 1);
 			this.atom(MARK_KEY, true);
@@ -3240,6 +3277,7 @@ var Encoder = class {
 		if (registered !== void 0) return this.#registered(registered, value, depth);
 		const { out, refs } = this;
 		this.#structHeader(13);
+		this.parts += 2;
 		if (refs === void 0) return INLINE_DATE.write(out, timeMs);
 		this.#datePattern ??= new DatePattern();
 		if (!this.#hasDatePattern) this.#datePattern.prepare((atom, isKey) => refs.index(atom, isKey));
@@ -3250,7 +3288,8 @@ var Encoder = class {
 		this.sets ??= [];
 		this.sets.push(this.out.position - this.out.start + bytesAhead);
 	}
-	#encoded({ atoms, keys, bytes, sets }) {
+	#encoded({ atoms, keys, bytes, sets, parts }) {
+		this.#countParts(parts);
 		if (sets !== void 0) for (const offset of sets) this.#recordSet(offset);
 		const { refs } = this;
 		if (refs !== void 0) {
@@ -3289,6 +3328,7 @@ var Encoder = class {
 		}
 		if (this.#isExact && (pairs === 0 || this.#keysWritten <= 64)) countLostItems(value);
 		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
+		this.parts += pairs;
 		out.patch32(at + 1, pairs);
 	}
 	#map(value, depth) {
@@ -3299,6 +3339,7 @@ var Encoder = class {
 	#pairs(value, depth) {
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
+		this.#countParts(value.size);
 		out.tag32(116, value.size);
 		const seen = value.size > 1 && !areSimpleKeys(value.keys()) ? new Set() : void 0;
 		let needsComparison = false;
@@ -3416,7 +3457,9 @@ var EncodedTerm = class {
 	atoms;
 	keys;
 	sets;
-	constructor(bytes, atoms, keys, sets) {
+	parts;
+	constructor(bytes, atoms, keys, parts = 0, sets) {
+		this.parts = parts;
 		this.bytes = bytes;
 		this.atoms = atoms;
 		this.keys = keys;
@@ -3454,9 +3497,11 @@ var SystemTimer = class SystemTimer {
 // src/erlang/term/writer.ts
 var MAX_IDLE_BYTES = 65536;
 var IDLE_BYTES = 4096;
+var LIMIT_MARGIN_BYTES = 4096;
 var Writer = class {
 	position = 0;
 	start = 0;
+	limits = BUFFER_LIMITS;
 	#bytes;
 	#view;
 	#capacity = 0;
@@ -3478,12 +3523,23 @@ var Writer = class {
 	ensure(count) {
 		if (this.position + count > this.#capacity) this.#grow(count);
 	}
+	ensureText(count, text) {
+		if (this.position + count + text.length * 3 > this.#capacity) this.#growForText(count, text);
+	}
+	#growForText(count, text) {
+		const room = this.limits.bytes - (this.position - this.start) - count;
+		const { length } = text;
+		if (length * 3 <= room) return this.#grow(count + length * 3);
+		this.ensure(count + (length > room + LIMIT_MARGIN_BYTES ? length * 3 : Buffer.byteLength(text)));
+	}
 	#grow(count) {
 		const old = this.bytes;
 		const unfinished = this.position - this.start;
 		const needed = unfinished + count;
-		const size = Math.max(Math.min(old.length * 2, Math.max(old.length, POOLED_BUFFER_BYTES)), needed + (needed >> 1));
-		const fresh = bufferPool.acquire(size);
+		const maxBytes = this.limits.bytes + LIMIT_MARGIN_BYTES;
+		if (needed > maxBytes) throw tooManyBytes(this.limits);
+		const size = Math.max(Math.min(old.length * 2, Math.max(old.length, POOLED_BUFFER_BYTES)), Math.floor(needed * 1.5));
+		const fresh = bufferPool.acquire(Math.min(size, Math.max(maxBytes, POOLED_BUFFER_BYTES)));
 		old.copy(fresh, 0, this.start, this.position);
 		if (this.onSeal === void 0) bufferPool.release(old);
 		else this.onSeal(old, this.start);
@@ -3638,6 +3694,7 @@ function encode(value, options) {
 	const context = acquireContext();
 	context.encoder.stringKeys = options?.keys === "strings";
 	context.encoder.marks = "non-terms";
+	context.writer.limits = BUFFER_LIMITS;
 	context.writer.u8(131);
 	const bytes = writeTerm(term, context);
 	return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed);
@@ -3687,7 +3744,7 @@ function locate(value, path, depth, probe) {
 	return path;
 }
 function* children(value) {
-	if (Array.isArray(value)) for (let i = 0; i < value.length; i++) yield [`[${i}]`, value[i]];
+	if (Array.isArray(value)) for (let i = 0; i < value.length && i in value; i++) yield [`[${i}]`, value[i]];
 	else if (value instanceof ImproperList) {
 		for (let i = 0; i < value.elements.length; i++) yield [`[${i}]`, value.elements[i]];
 		yield [".tail", value.tail];
@@ -4003,20 +4060,19 @@ var VALUE = atom("value");
 var MAX_CAUSE_DEPTH = 5;
 var FRAME = /^\s+at /;
 var CALL = /^\s+at callFunction\b/;
-function errorTerm(error, isOurs, details, depth = 0) {
+function errorTerm(error, isOurs, depth = 0) {
 	const { name, message, code, cause } = error ?? {};
 	const fields = [
 		typeof name === "string" ? name : "Error",
 		typeof message === "string" && message || errorMessage(error),
 		formatStack(error, isOurs)
 	].map((it) => it.toWellFormed());
-	if (!details) return tuple(ERROR, ...fields);
 	const hasCode = typeof code === "string" || typeof code === "number";
 	const causeTerm = cause == null || depth === MAX_CAUSE_DEPTH ? null : encodeCause(cause, isOurs, depth + 1);
 	return tuple(ERROR, ...fields, tuple(hasCode ? code : null, causeTerm));
 }
 function encodeCause(cause, isOurs, depth) {
-	if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth);
+	if (cause instanceof Error) return errorTerm(cause, isOurs, depth);
 	try {
 		const value = jsonTermWithCollections(cause) ?? null;
 		encode(value);
@@ -4098,7 +4154,6 @@ var Calls = class {
 	#handlers = new Handlers(writeFrame);
 	#inputs = new Map();
 	#isOurs;
-	#hasDetails = false;
 	constructor(load, isOurs) {
 		this.#load = load;
 		this.#isOurs = isOurs;
@@ -4106,7 +4161,7 @@ var Calls = class {
 	run(frame) {
 		const id = frame.readUInt32BE();
 		this.#awaited.add(id);
-		const fail = (error) => this.#answer(id, encode(errorTerm(error, this.#isOurs, this.#hasDetails), { keys: "strings" }));
+		const fail = (error) => this.#answer(id, encode(errorTerm(error, this.#isOurs), { keys: "strings" }));
 		try {
 			const [path, values, view] = decode(frame.subarray(4), { maps: "object" });
 			const args = values.some(isTuple) ? values.map((it) => isTuple(it) ? this.#input(id, it[1]) : it) : values;
@@ -4131,9 +4186,7 @@ var Calls = class {
 	}
 	handleControl(message) {
 		switch (message[0]) {
-			case "handlers":
-				this.#hasDetails = true;
-				return this.#handlers.define(message[1]);
+			case "handlers": return this.#handlers.define(message[1]);
 			case "memory": return writeFrame(0, memory());
 			case "reply": return this.#handlers.receive(message[1], message[2]);
 			case "item": return this.#inputs.get(message[1])?.get(message[2])?.push(message[3]);

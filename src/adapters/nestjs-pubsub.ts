@@ -10,8 +10,7 @@ import type { EndpointAddress, EndpointListener, NestEndpoint } from './nestjs-e
 /** Each message is sent as JSON, so that term options cannot change it. */
 type Message = { readonly from: EndpointAddress } & (
   | { readonly kind: 'roll-call' }
-  /** A 0.7.0 client also sends each event directly, unless `hasEventTopics` is set. */
-  | { readonly kind: 'serving'; readonly patterns: readonly string[]; readonly hasEventTopics?: true }
+  | { readonly kind: 'serving'; readonly patterns: readonly string[] }
   | { readonly kind: 'closed' }
   | { readonly kind: 'request'; readonly pattern: string; readonly packet: string }
   | { readonly kind: 'reply'; readonly packet: string }
@@ -167,7 +166,7 @@ export class PubSubEndpoint implements NestEndpoint {
 
   #announceTo(client: EndpointAddress | undefined): void {
     if (this.#patterns !== undefined)
-      this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns, hasEventTopics: true }, client)
+      this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns }, client)
   }
 
   /** Announcements and requests may have been lost while the engine was down. */

@@ -7,10 +7,7 @@ import { milliseconds, numeric, storeKey, text } from './input.ts'
 
 checkPackage('@nestjs/throttler', 'tsunagi/throttler')
 
-/**
- * Added to the counter of a blocked client, so that the block holds even if the limit changes. Older releases store
- * only the count, and also treat such a counter as over the limit.
- */
+/** Added to the counter of a blocked client, so that the block holds even if the limit changes. */
 const BLOCKED_OFFSET = 2 ** 40
 
 /** A client's throttling state. Times are in seconds. */

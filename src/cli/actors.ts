@@ -22,7 +22,7 @@ export async function actors(
 
     if (className === undefined) {
       const rows = classes.map((it) =>
-        [it.name, it.node, it.actors, it.queued, it.runningTasks ?? '-', it.failingTasks ?? '-'].map(String),
+        [it.name, it.node, it.actors, it.queued, it.runningTasks, it.failingTasks].map(String),
       )
       const header = ['CLASS', 'HOST', 'LIVE', 'QUEUED', 'RUNNING TASKS', 'FAILING TASKS']
       const text = rows.length === 0 ? 'no node hosts actors' : columns([header, ...rows])

@@ -7,7 +7,7 @@ import type { LocalNode } from '../node/local-node.ts'
 import { identifyBeam } from '../observe/model/beam-node.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from '../observe/model/report-client.ts'
 import type { Report } from '../observe/schema/report.ts'
-import { type Part, requestParts } from '../observe/schema/requests.ts'
+import type { Part } from '../observe/schema/requests.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
 import { columns, report, warn } from './output.ts'
 
@@ -83,7 +83,7 @@ async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Par
     return await requestReport(
       cliNode,
       node,
-      { ...requestParts(parts), run: null, revision: 0, watched: false },
+      { parts, run: null, revision: 0, watched: false },
       requestOptions(timeout),
     )
   } catch (error) {

@@ -6,16 +6,13 @@
 // script take the whole cluster out of its load balancer.
 import { every } from '../base/clock.ts'
 import { isCliNode } from '../base/node-name.ts'
+import { RIVAL_ADVICE } from '../base/protocol-version.ts'
 import { nextTick } from '../base/timers.ts'
 import type { Connector } from '../erlang/peers/connector.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { type Atom, atom } from '../erlang/term/index.ts'
 import { mayBeRunning } from './bootstrap.ts'
 import { DISCOVERY_TIMEOUT_MS, type InitialDiscovery, type Question } from './initial-discovery.ts'
-
-/** What the operator should do about a rival. */
-export const RIVAL_ADVICE =
-  'Stop all nodes of one version, and the others continue by themselves: see docs/operate/upgrading.md.'
 
 /** How long a store waits for peers that have not said which version they run. It is well below a call's timeout. */
 const GREETING_TIMEOUT_MS = 4_000

@@ -22,7 +22,7 @@ import { getReporter, type Reporter } from './report/reporter.ts'
 import type { Action, ActionResult, Observatory, PageOf, PageQuery, TailMessage, Update } from './schema/observatory.ts'
 import { PROBLEM_DEFINITIONS } from './schema/problem-kinds.ts'
 import type { Report, Sample } from './schema/report.ts'
-import { type Part, requestParts } from './schema/requests.ts'
+import type { Part } from './schema/requests.ts'
 import type { ChartColumn, SectionName, TimelineEvent, Verdict, View } from './schema/view.ts'
 import { CHART_STEP_MS, Charts } from './sections/charts.ts'
 import { SECTIONS, Sections } from './sections/sections.ts'
@@ -284,7 +284,7 @@ class ClusterObservatory implements Observatory {
   #reportSelf(parts: readonly Part[]): void {
     const { self } = this.#model
     const report = this.#reporter.report({
-      ...requestParts(parts),
+      parts,
       ...self.reports.lastEvent,
       watched: this.#pollMode === 'watched',
     })

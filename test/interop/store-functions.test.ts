@@ -29,19 +29,19 @@ class StorePeer {
   /** The next message of the given kind. */
   async next<M extends ReplicaMessage>(kind: M['kind']): Promise<M> {
     for (;;) {
-      const bytes = await this.#erl.evalBytes('receive {tsunagi_store, 1, Bytes} -> Bytes end')
+      const bytes = await this.#erl.evalBytes('receive {tsunagi_store, 2, Bytes} -> Bytes end')
       const message = unpackMessage(bytes, reader)
       if (message.kind === kind) return message as M
     }
   }
 
   async send(to: string, bytes: Uint8Array): Promise<void> {
-    await this.#erl.eval(`{'tsunagi_store.mesh', '${to}'} ! {tsunagi_store, 1, Bytes}, ok`, { bind: { Bytes: bytes } })
+    await this.#erl.eval(`{'tsunagi_store.mesh', '${to}'} ! {tsunagi_store, 2, Bytes}, ok`, { bind: { Bytes: bytes } })
   }
 
   /** Joins the store as if it were a newly started Tsunagi node. */
   async greet(to: string): Promise<void> {
-    const greeting = '{tsunagi_mesh, 1, hello, false, false, [], {<<"none">>, false, [], [], [], []}}'
+    const greeting = '{tsunagi_mesh, 1, hello, false, false, [], {2, <<"2.0.0">>, <<>>}}'
     await this.#erl.eval(`{tsunagi_mesh, '${to}'} ! ${greeting}, ok`)
     const hello = await this.next<Hello>('hello')
     const own = { ...hello, client: `${this.#erl.name}#1`, openedAt: Date.now(), hasData: false, isLeader: false }

@@ -17,7 +17,10 @@ function setUp(...questions: string[]) {
   const clusters = new Clusters(options, peers)
   const processes = { conditions: new Conditions(clock) }
   const core = Object.defineProperty({ clusters, options, peers, processes }, 'age', { get: () => clock.now() })
-  const gate = new VersionGate(core, { answered: new Callbacks(), openQuestions: () => questions.map((kind) => ({ kind })) })
+  const gate = new VersionGate(core, {
+    answered: new Callbacks(),
+    openQuestions: () => questions.map((kind) => ({ kind })),
+  })
   const meet = () => clusters.greeted(OLD.name, { protocol: 1, version: '1.x', tag: 'shop' })
   const lose = (state = {}) => {
     Object.assign(connector, state)

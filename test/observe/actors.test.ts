@@ -37,7 +37,7 @@ describe('the actors section', () => {
     expect(countActors(cluster.model)).toBe(5)
   })
 
-  it('tells a host without live actors from nodes that host nothing or run 0.3.0, and drops a lost host', () => {
+  it('tells a host without live actors from nodes that host nothing, and drops a lost host', () => {
     const cluster = new FakeCluster()
     cluster.report('a@h', ['b@h', 'c@h'], { actors: { classes: [], slowest: [] } })
     cluster.report('b@h', ['a@h'], { actors: null })

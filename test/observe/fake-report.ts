@@ -1,3 +1,4 @@
+import { SLOW_EVENT_LOOP_MS } from '../../src/observe/report/condition-start-times.ts'
 import type { LinkReport, Report } from '../../src/observe/schema/report.ts'
 
 /** Fields of a link that differ from the defaults. */
@@ -45,7 +46,7 @@ export function makeReport(
     servers: [],
     topicRates: [],
     samples: null,
-    vitals: null,
+    vitals: loopDelay > SLOW_EVENT_LOOP_MS ? blockedVitals(loopDelay) : null,
     actors: null,
     calls: null,
     responses: null,
@@ -62,6 +63,11 @@ interface MadeOf
   readonly startedAt?: number
   readonly listening?: boolean
   readonly expires?: number
+}
+
+function blockedVitals(longestMs: number): Report['vitals'] {
+  const lists = { supplies: [], shortages: [], losses: [], relapses: [], conditions: [], notices: [] }
+  return { ...lists, clockSetAt: null, onsets: {}, blocking: { longestMs, share: 0.5, since: 1 } }
 }
 
 function makeLink(link: LinkOverrides): LinkReport {

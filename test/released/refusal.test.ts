@@ -48,7 +48,11 @@ describeReleased('a node that meets the last release of 1.x', (released) => {
   it.each([
     ['its cluster name', SHOP, SHOP],
     ['connectTo', {}, { connectTo: 'old@127.0.0.1' }],
-    ['a topology, as a visible node', { visible: true }, { visible: true, topologies: { app: { strategy: staticNodes(['old@127.0.0.1']) } } }],
+    [
+      'a topology, as a visible node',
+      { visible: true },
+      { visible: true, topologies: { app: { strategy: staticNodes(['old@127.0.0.1']) } } },
+    ],
   ])('through %s starts no default store until the old node has left', async (_, ofOld, ofNew) => {
     await using cluster = await Cluster.create()
     const old = await cluster.start('old', ofOld, released.startNode)
@@ -180,7 +184,16 @@ describeReleased('a node that meets the last release of 1.x', (released) => {
         await expectWorking(node, node.store(options.store))
 
         await cluster.start('old2', options, released.startNode)
-        await expect.poll(() => node.conditions.list().map(({ message }) => message).join(), WAIT).toMatch(VERSIONS)
+        await expect
+          .poll(
+            () =>
+              node.conditions
+                .list()
+                .map(({ message }) => message)
+                .join(),
+            WAIT,
+          )
+          .toMatch(VERSIONS)
         await expectWorking(node, node.store(options.store))
       })
     })

@@ -43,5 +43,5 @@ export function fakeCalls(nodes: readonly string[]): CallsView {
     fakeModule('payments', ['charge'], 12, 500, 0.08),
     fakeModule('pricing', ['quote'], 1830, 1),
   ]
-  return { responses: FAKE_RESPONSES, unmeasuredCallers: [], modules, total: modules.length, unmeasured: [] }
+  return { responses: FAKE_RESPONSES, modules, total: modules.length }
 }

@@ -69,8 +69,7 @@ export interface ActorContext extends MistakeReporter {
   readonly alarm: number | null
   readonly connections?: ConnectionList | undefined
   readonly storage?: StorageBackend
-  /** Missing if an older copy of the package hosts the actor. */
-  readonly tasks?: TaskBackend
+  readonly tasks: TaskBackend
   /** @internal */
   readonly fakeTime?: FakeTime | undefined
   setAlarm(time: number | null): void

@@ -15,7 +15,7 @@ const SCHEDULE_OPTIONS = ['at', 'delay', 'key']
 /** Reports a mistake in an actor's class. */
 export interface MistakeReporter {
   /**
-   * Warns once for each `kind`. Missing if an older copy of the package hosts the actor.
+   * Warns once for each `kind`.
    *
    * @internal
    */

@@ -99,14 +99,9 @@ export function defineTask<Data = void>(
   }
 }
 
-/** @throws OptionError; TsunagiError `ERR_UNSUPPORTED` */
+/** @throws OptionError */
 export function tasksOf(actor: Actor): TaskBackend {
-  const { tasks } = contextOf(instance<Actor>(actor, 'actor', 'an actor, such as `this`', (it) => it instanceof Actor))
-  if (tasks !== undefined) return tasks
-  throw new TsunagiError(
-    'ERR_UNSUPPORTED',
-    "tasks need a host that runs Tsunagi 0.6.0 or later, like the actor's class",
-  )
+  return contextOf(instance<Actor>(actor, 'actor', 'an actor, such as `this`', (it) => it instanceof Actor)).tasks
 }
 
 function checkTime(value: unknown, option: string): number {

@@ -7,7 +7,6 @@ import { UNAVAILABLE } from '../../calls/protocol/wire.ts'
 import { isTuple, type Term } from '../../erlang/term/index.ts'
 import { pickOwner } from '../../store/locks/rendezvous-hash.ts'
 import {
-  CANCEL_IS_FINAL,
   DECLINED,
   encodeHeader,
   FROM_TURN,
@@ -232,10 +231,7 @@ export class ActorRouter {
     const { caller } = this.#environment
     const oldest = (route.calls[0] as RoutedCall).number
     const flags =
-      CANCEL_IS_FINAL |
-      (turn === undefined ? 0 : FROM_TURN) |
-      (route.isRedirected ? REDIRECTED : 0) |
-      (call.mayHaveRun ? REPEATED : 0)
+      (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
 
     call.host = route.host
     route.inFlight++

@@ -10,8 +10,6 @@ const RETRY_DELAY_MS = 100
 const LOCK_PREFIX = 'actor host '
 const MAX_REMEMBERED_LOCKS = 1000
 
-/** Starts every lock name, because 0.7.0 assumes that a host without it cannot run tasks. */
-const RUNS_TASKS = '.'
 /** Ends the name of a lock. The rest of the name identifies its series: see {@link hasSurvived}. */
 const SERIAL_NUMBER = /~\d+$/
 
@@ -85,7 +83,7 @@ export class HostLock {
 
     let series: string | undefined
     for (let serial = 0; !signal.aborted; serial++) {
-      if (series === undefined || roles.wasRecentlyFrozen) series = RUNS_TASKS + randomBytes(8).toString('base64url')
+      if (series === undefined || roles.wasRecentlyFrozen) series = randomBytes(8).toString('base64url')
       const name = `${series}~${serial}`
       const hold = (handle: LockHandle): Promise<void> => this.#hold(name, handle, observer)
       try {

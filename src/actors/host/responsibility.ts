@@ -4,7 +4,7 @@
 // An actor's *preferred* host is the one that rendezvous hashing picks. A frozen host stays in the list until its
 // connections time out, so while the preferred host is suspect, the next responsive host is responsible too.
 //
-// Suspicion is local, so hosts can disagree, and a 0.9.0 host ignores it. That is safe, because responsibility only
+// Suspicion is local, so hosts can disagree. That is safe, because responsibility only
 // decides who tries first: claims and deletions are compare-and-set. A preferred host always counts itself, so a
 // disagreement can add an attempt, but never makes work later than it would be without suspicion.
 import type { PeerHealth } from '../../base/peer-health.ts'

@@ -50,8 +50,6 @@ export const FROM_TURN = 1
 export const REDIRECTED = 2
 /** An earlier attempt ended without a refusal, so it may have run, or may still be on its way to a host. */
 export const REPEATED = 4
-/** The caller cancels an attempt only when it gives up the call. Always set, because hosts up to 0.8.0 check it. */
-export const CANCEL_IS_FINAL = 8
 
 const MAX_ID_BYTES = 1024
 

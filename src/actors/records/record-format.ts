@@ -43,7 +43,7 @@ export function nextLastChanges(previous: LastChanges, version: Version | undefi
 
 /**
  * The version of the last commit in which a caller may have scheduled a task. Only tasks, alarms and hooks have changed
- * the actor since. It is absent if that may be the commit itself, so it is safe for a 0.7.0 host to drop it.
+ * the actor since. It is absent if that may be the commit itself.
  */
 export type LastRequest = string | undefined
 

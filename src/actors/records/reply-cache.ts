@@ -1,8 +1,6 @@
 import { detachBytes } from '../../base/detach-bytes.ts'
-import { TsunagiError } from '../../base/errors.ts'
 import { asBuffer } from '../../base/layout.ts'
 import { AnyKeysTerm } from '../../calls/protocol/call-values.ts'
-import { describeError } from '../../calls/protocol/errors.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { isBytes, isPlainObject } from '../../erlang/term/type-guards.ts'
@@ -23,15 +21,10 @@ function sizeOf(outcome: unknown): number {
 /** The outcome of a call that its caller may send again. */
 export type SavedReply = readonly [number: number, isError: boolean, outcome: Term, packed?: Uint8Array]
 
-/** Hosts before 0.6.0 cannot read a result with a key that is not an atom. They keep its bytes, and repeat an error. */
+/** A result with a key that is not an atom is stored as its bytes, in the fourth element. */
 function pack(reply: SavedReply): SavedReply {
   const [number, , outcome] = reply
-  if (!(outcome instanceof AnyKeysTerm)) return reply
-  const error = new TsunagiError(
-    'ERR_UNSUPPORTED',
-    'the method has run, but its result needs Tsunagi 0.6.0 on the host',
-  )
-  return [number, true, describeError(error), outcome.bytes]
+  return outcome instanceof AnyKeysTerm ? [number, false, null, outcome.bytes] : reply
 }
 
 function unpack(reply: SavedReply): SavedReply {

@@ -24,7 +24,7 @@ export interface TypedCallOptions extends WaitOptions {
   /**
    * About how many bytes a result stream or an upload may run ahead of its reader, from 1 MiB (the default) to 16 MiB.
    * Raise it for links with a long round trip. The limit in items also applies: `readAhead` for a result stream, and 64
-   * for an upload. A provider that runs 0.9.0 ignores this option for its results.
+   * for an upload.
    */
   readonly readAheadBytes?: number
 }

@@ -55,11 +55,6 @@ export class CallTransport {
     return node === this.#core.self || this.#core.peers.linkTo(node) !== undefined
   }
 
-  /** See `wire.ts` for what each feature adds. A BEAM node has none. */
-  supports(node: Atom, feature: 'call-context' | 'busy-refusals'): boolean {
-    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports(feature) === true
-  }
-
   /**
    * Sends a message, or drops it if the node is not connected.
    *

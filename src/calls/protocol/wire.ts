@@ -22,8 +22,6 @@
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
 //     [ask_time, 0]          see caller-state.ts
 //
-// Only nodes that list `busy-refusals` know Insists and the refusal `busy`. 0.9.0 ignores ReadAheadBytes.
-//
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.
 import { TsunagiError } from '../../base/errors.ts'
@@ -105,7 +103,7 @@ export interface UploadHeader {
 /** Bounds the streams that one message makes its receiver create. */
 export const MAX_UPLOADS = 16
 
-/** In place of a call's Signals: the arguments come from a BEAM process. 0.7.0 reads it as no signals. */
+/** In place of a call's Signals: the arguments come from a BEAM process. */
 export const FROM_BEAM = atom('beam')
 
 /** Refusal: the node does not provide the target, or no longer does. */

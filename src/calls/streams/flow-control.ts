@@ -3,8 +3,7 @@
 // counts whole messages and the producer only their values, so a consumer that has read everything always owes a blocked
 // producer an acknowledgement.
 //
-// `readAheadBytes` widens only the producer's window. The consumer still acknowledges at half of the default window,
-// because a 0.9.0 producer ignores the option, and would wait forever for a later acknowledgement.
+// `readAheadBytes` widens only the producer's window. The consumer still acknowledges at half of the default window.
 import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { nextTick } from '../../base/timers.ts'

@@ -154,7 +154,6 @@ class Calls {
   readonly #inputs = new Map<number, Map<number, StreamArgument>>()
 
   readonly #isOurs: IsInternalFrame
-  #hasDetails = false
 
   constructor(load: Load, isOurs: IsInternalFrame) {
     this.#load = load
@@ -165,8 +164,7 @@ class Calls {
   run(frame: Buffer): void {
     const id = frame.readUInt32BE()
     this.#awaited.add(id)
-    const fail = (error: unknown): void =>
-      this.#answer(id, encode(errorTerm(error, this.#isOurs, this.#hasDetails), { keys: 'strings' }))
+    const fail = (error: unknown): void => this.#answer(id, encode(errorTerm(error, this.#isOurs), { keys: 'strings' }))
 
     try {
       const [path, values, view] = decode(frame.subarray(4), { maps: 'object' }) as unknown as Call
@@ -200,7 +198,6 @@ class Calls {
   handleControl(message: Message): void {
     switch (message[0]) {
       case 'handlers':
-        this.#hasDetails = true
         return this.#handlers.define(message[1])
       case 'memory':
         return writeFrame(0, memory())

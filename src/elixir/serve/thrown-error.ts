@@ -17,11 +17,11 @@ const CALL = /^\s+at callFunction\b/
 export type IsInternalFrame = (frame: string) => boolean
 
 /**
- * The reply to a failed call. Version 0.2.0 pools do not understand the last element, which `details` enables.
+ * The reply to a failed call.
  *
  *   {error, Name, Message, Stack, {Code, Cause}}   Cause: such a tuple, {value, Term} or nil
  */
-export function errorTerm(error: unknown, isOurs: IsInternalFrame, details: boolean, depth = 0): Term {
+export function errorTerm(error: unknown, isOurs: IsInternalFrame, depth = 0): Term {
   const { name, message, code, cause } = (error ?? {}) as Partial<NodeJS.ErrnoException>
   const text = [
     typeof name === 'string' ? name : 'Error',
@@ -29,14 +29,13 @@ export function errorTerm(error: unknown, isOurs: IsInternalFrame, details: bool
     formatStack(error, isOurs),
   ]
   const fields = text.map((it) => it.toWellFormed())
-  if (!details) return tuple(ERROR, ...fields)
   const hasCode = typeof code === 'string' || typeof code === 'number'
   const causeTerm = cause == null || depth === MAX_CAUSE_DEPTH ? null : encodeCause(cause, isOurs, depth + 1)
   return tuple(ERROR, ...fields, tuple(hasCode ? code : null, causeTerm))
 }
 
 function encodeCause(cause: unknown, isOurs: IsInternalFrame, depth: number): Term {
-  if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth)
+  if (cause instanceof Error) return errorTerm(cause, isOurs, depth)
   try {
     const value = jsonTermWithCollections(cause) ?? null
     encode(value)

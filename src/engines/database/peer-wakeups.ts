@@ -35,7 +35,7 @@ export class PeerWakeups {
   /** Wakes a session, if its node is connected. A full connection would deliver the message too late to help. */
   send(node: string, sessionId: number): void {
     const link = this.#host.linkTo(atom(node))
-    if (link?.supports('store-wakeups') && !link.send.full) {
+    if (link?.hasPeerFeatures && !link.send.full) {
       link.send.sendToName(this.#host.processes.pid, PROCESS_NAME, sessionId)
     }
   }

@@ -3,17 +3,15 @@
 // heartbeat removes other nodes' expired values, and every write and lock needs a session.
 import { every, type Timer } from '../../base/clock.ts'
 import { isCliNode } from '../../base/node-name.ts'
+import { describeVersions, RIVAL_ADVICE } from '../../base/protocol-version.ts'
 import { abortable, deferred, pause } from '../../base/wait.ts'
-import { describeVersions } from '../../erlang/peers/clusters.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { ReadinessSource } from '../../node/readiness.ts'
-import { RIVAL_ADVICE } from '../../node/version-gate.ts'
 import { NODE_PREFIX, type Row } from './driver.ts'
 import type { Session } from './session.ts'
 import { findIncompatible, type ListedNode } from './store-nodes.ts'
 
-/** Keeps a store from joining its server while a node with an incompatible version may be using it. */
-export class RivalCheck implements ReadinessSource {
+/** Keeps a store off its server while an incompatible node may be using it. It is one of the node's readiness sources. */
+export class RivalCheck {
   readonly description: string
   readonly needsQuorum = false
   /** Names the rival that the store is waiting for, and the way out. */

@@ -1,7 +1,7 @@
 import { setLatest } from '../../base/maps.ts'
 import { hasCertainlyExited, processIdentity, workerThreadId } from '../../base/os-process.ts'
+import { PROTOCOL_VERSION } from '../../base/protocol-version.ts'
 import { version } from '../../base/version.ts'
-import { PROTOCOL_VERSION } from '../../erlang/peers/clusters.ts'
 import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../../store/engine/engine.ts'
 import { NODE_PREFIX } from './driver.ts'
@@ -107,7 +107,11 @@ export function findIncompatible(entries: readonly (readonly [key: string, bytes
   const versioned = new Map(keys.filter(({ protocol }) => protocol !== undefined).map((key) => [key.id, key]))
   return keys
     .filter(({ id, identity }) => identity === undefined && versioned.get(id)?.protocol !== PROTOCOL_VERSION)
-    .map(({ id, bytes }) => ({ sessionId: id, name: String(decode(bytes)), version: versioned.get(id)?.version ?? '1.x' }))
+    .map(({ id, bytes }) => ({
+      sessionId: id,
+      name: String(decode(bytes)),
+      version: versioned.get(id)?.version ?? '1.x',
+    }))
 }
 
 interface NodeKey {

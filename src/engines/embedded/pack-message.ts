@@ -182,7 +182,7 @@ const request: Format<Request> = (io, given) => {
   return { client, request, floor, lease, fence, all: (flags & ALL) !== 0, operation }
 }
 
-/** Whether a request has the flag `KEEPS_EXPIRY`, which 0.7.0 rejects. */
+/** Whether a request has the flag `KEEPS_EXPIRY`. */
 function keepsExpiry({ operation }: Request): boolean {
   return operation.kind === 'increment' && operation.keepsExpiry === true
 }

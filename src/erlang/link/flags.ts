@@ -149,40 +149,12 @@ export function flagNames(flags: bigint): string[] {
 
 const FLAG_NAMES: ReadonlyMap<bigint, string> = new Map(Object.entries(DFLAG).map(([name, flag]) => [flag, name]))
 
-/**
- * Extensions of the protocol between Tsunagi nodes. Each node sends its list when a link comes up. New kinds of
- * messages are only sent to peers that list the feature. BEAM nodes list none. This version assumes most of these
- * features, but must still list them, because 0.7.0 checks for them.
- */
+/** Extensions of the distribution protocol, which a Tsunagi node lists in its hello. BEAM nodes list none. */
 export const FEATURES: readonly string[] = [
   // Calls in one signal: control message 200.
   'call',
   // GenServer requests and replies without their envelopes: control messages 201 and 202.
   'bare-call',
-  // Typed calls with deadlines and metadata; see `calls/protocol/wire.ts`.
-  'call-context',
-  // Registered values in typed calls; see `term/type-registry.ts`.
-  'types',
-  // Objects in typed calls whose keys cannot be atoms; see `calls/protocol/call-values.ts`.
-  'any-keys',
-  // Streams as arguments of typed calls; see `calls/caller/outgoing-uploads.ts`.
-  'uploads',
-  // Several stream items in one message, and the `readAhead` option; see `calls/streams/flow-control.ts`.
-  'stream-batches',
-  // A provider whose slots are held by streams sends a call on to the others; see `calls/caller/balancer.ts`.
-  'busy-refusals',
-  // A 0.7.0 node shares its stores only with nodes that list this feature.
-  'store-commit-if-stored',
-  // The store messages `read-index` and `read-index-reply`.
-  'store-read-index',
-  // The store message `voter-read-index`. With members, the loader confirms each read index with a majority.
-  'store-quorum-reads',
-  // The store messages `compare`, `compare-reply` and `differences`.
-  'store-differences',
-  // An increment whose lifetime applies only to a new key.
-  'store-increment-keeps-expiry',
-  // Wake-ups for stores on a server that cannot notify; see `engines/database/peer-wakeups.ts`.
-  'store-wakeups',
 ]
 
 /** Prefix of a feature that carries a value: the size of the largest message that the node accepts, in bytes. */

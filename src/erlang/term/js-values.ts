@@ -16,7 +16,7 @@
 //   read it as the term itself, so Elixir gets a struct that equals its own. The number of wire marks in a row tells
 //   the kind of value; see the constants below.
 // - The key mark is a map's first pair, `__js__ => tsunagi`. It replaces the wire mark if the receiver is known to run
-//   Tsunagi, because it survives when an earlier version decodes the value and then sends or stores it again.
+//   Tsunagi, because it survives when a reader that ignores marks decodes the value and then sends or stores it again.
 import { types } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
 import { type Atom, atom } from './atom.ts'

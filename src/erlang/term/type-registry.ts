@@ -3,8 +3,8 @@
 //   to Tsunagi nodes and stores   %{__js__: :tsunagi, __struct__: :registered, __type__: "Decimal", bytes: Bytes}
 //   to other nodes                %{__type__: "Decimal", value: Term}; an error is also a %RuntimeError{}
 //
-// `Term` is what the type's `encode` returned, and `Bytes` is its encoding. Version 0.4.0 reads the first form as a plain
-// object. It cannot convert anything inside the bytes, so it stores and forwards the value without loss.
+// `Term` is what the type's `encode` returned, and `Bytes` is its encoding. A node that lacks the type cannot
+// convert anything inside the bytes, so it stores and forwards the value without loss.
 
 import { errorMessage, errorMessageWithName, OptionError } from '../../base/errors.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'

@@ -4,7 +4,7 @@ import type { GuessThrottle } from './guess-throttle.ts'
 
 /** A session expires this long after its last use. */
 const SESSION_IDLE_MS = 12 * 3_600_000
-/** No clock is this far ahead. A later expiry marks the random cookie of an earlier version, which is not a guess. */
+/** No clock is this far ahead. A later expiry marks a stale cookie in another format, which is not a guess. */
 const MAX_REMAINING_MS = 365 * 24 * 3_600_000
 
 // Processes share nothing but the token, so the salt is fixed. Changing it or the cost ends all sessions.

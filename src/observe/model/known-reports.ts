@@ -259,10 +259,10 @@ class KnownActors {
 
     const classes = actors?.classes ?? []
     const seconds = (at - (previous?.at ?? at)) / 1000
-    this.classes = classes.map(({ turns, ...rest }) => {
-      const tasks = { runningTasks: rest.runningTasks ?? 0, failingTasks: rest.failingTasks ?? 0 }
-      return { ...rest, ...tasks, turns: perSecond(turns - (previous?.turns.get(rest.name) ?? 0), seconds) }
-    })
+    this.classes = classes.map((it) => ({
+      ...it,
+      turns: perSecond(it.turns - (previous?.turns.get(it.name) ?? 0), seconds),
+    }))
     this.slowest = actors?.slowest ?? []
     this.#previous = { at, turns: new Map(classes.map(({ name, turns }) => [name, turns])) }
   }

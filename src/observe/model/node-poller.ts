@@ -3,7 +3,7 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Report } from '../schema/report.ts'
-import { type Part, requestParts } from '../schema/requests.ts'
+import type { Part } from '../schema/requests.ts'
 import { type BeamIdentity, describeBeam, identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
@@ -95,7 +95,7 @@ export class NodePoller {
       ? [...parts]
       : ['samples', 'topologies', 'processes', 'pubsubs', 'stores', 'calls']
     try {
-      const question = { ...requestParts(wanted), ...known.reports.lastEvent, watched }
+      const question = { parts: wanted, ...known.reports.lastEvent, watched }
       const askedAt = this.#wallNow()
       const report = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)

@@ -3,7 +3,7 @@ import { isCliNode } from '../../base/node-name.ts'
 import { renewalOverdueAt } from '../../erlang/link/tls-certificate.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
-import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD, SLOW_EVENT_LOOP_MS } from '../report/condition-start-times.ts'
+import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD } from '../report/condition-start-times.ts'
 import type { FailureReport, VitalsReport } from '../schema/report.ts'
 import type { CertificateView, ProblemKind } from '../schema/view.ts'
 import { diskOf, type Finding, formatSize, isCurrent, type NodeNameFormatter, nodeFinding } from './finding.ts'
@@ -58,25 +58,16 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
 }
 
 function* eventLoopProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const blocking = node.reports.vitals?.blocking ?? null
-  if (blocking === null) {
-    // Versions up to 0.5.0 report only percentiles.
-    const delayMs = node.facts.eventLoop?.p99 ?? 0
-    if (delayMs <= SLOW_EVENT_LOOP_MS) return
-    yield {
-      ...nodeFinding(node, 'slow', nameOf, `${Math.round(delayMs)} ms late`),
-      since: node.reports.conditionStart('slow'),
-    }
-  } else if (blocking.since !== null) {
-    const { longestMs, share, since } = blocking
-    const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
-    yield { ...nodeFinding(node, 'slow', nameOf, reason), since, noted: true }
-  }
+  const blocking = node.reports.vitals?.blocking
+  if (blocking === undefined || blocking.since === null) return
+  const { longestMs, share, since } = blocking
+  const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
+  yield { ...nodeFinding(node, 'slow', nameOf, reason), since, noted: true }
 }
 
 /** The longest time that a recent ping may have waited for a node's event loop. */
 function longestLoopDelayMs(node: KnownNode | undefined): number {
-  return Math.max(node?.facts.eventLoop?.max ?? 0, node?.reports.vitals?.blocking?.longestMs ?? 0)
+  return Math.max(node?.facts.eventLoop?.max ?? 0, node?.reports.vitals?.blocking.longestMs ?? 0)
 }
 
 /** Formats a failure, such as `"no database", 4 crashes in 2 s`. */

@@ -113,7 +113,7 @@ export class Reporter {
     this.#record()
   }
 
-  report({ calls, parts, run, revision, watched }: ReportRequest): Report {
+  report({ parts, run, revision, watched }: ReportRequest): Report {
     this.#requestedAt = internalsOf(this.node).clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
     this.#journalWriter.followOpenParts()
@@ -153,7 +153,7 @@ export class Reporter {
       samples: wants('samples') ? [...this.#recorder.samples] : null,
       vitals: vitalsReport(node, times),
       actors: node.actors(),
-      calls: calls === true ? internalsOf(node).calls.stats.report() : null,
+      calls: wants('calls') ? internalsOf(node).calls.stats.report() : null,
       responses: getVitals(node).responses.report(),
     }
   }

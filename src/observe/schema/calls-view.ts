@@ -2,14 +2,10 @@
 export interface CallsView {
   /** What callers experience, by name; at most 500, preferring those that callers spend the most time on. */
   readonly responses: readonly ResponseView[]
-  /** The nodes whose calls are missing from `responses`, because they run Tsunagi 0.5.0 or earlier. */
-  readonly unmeasuredCallers: readonly string[]
   /** Typed calls as their providers measure them, by name; at most 500. */
   readonly modules: readonly ModuleView[]
   /** The number of modules before the limit is applied. */
   readonly total: number
-  /** The nodes that are missing from `modules`, because they run Tsunagi 0.4.0 or earlier. */
-  readonly unmeasured: readonly string[]
 }
 
 /** The calls to one target, measured where the callers wait. Shares range from 0 to 1. */

@@ -435,11 +435,11 @@ const vitals = fields({
     }),
   ),
   /** See `node.conditions`. */
-  conditions: maybe(list(REPORT_LIMITS.conditions, condition)),
+  conditions: list(REPORT_LIMITS.conditions, condition),
   /** The conditions that are not problems. */
-  notices: maybe(list(REPORT_LIMITS.conditions, condition)),
+  notices: list(REPORT_LIMITS.conditions, condition),
   /** See `Blocking`. `since` is null while the event loop is healthy. */
-  blocking: maybe(fields({ longestMs: count, share: number(0, 1), since: maybe(time) })),
+  blocking: fields({ longestMs: count, share: number(0, 1), since: maybe(time) }),
 })
 
 /** The metrics of the last few seconds before `at`. */
@@ -461,8 +461,8 @@ const actors = fields({
       actors: count,
       turns: count,
       queued: count,
-      runningTasks: maybe(count),
-      failingTasks: maybe(count),
+      runningTasks: count,
+      failingTasks: count,
     }),
   ),
   slowest: list(
@@ -511,7 +511,7 @@ export const reportOrigin = fields(origin)
 /**
  * A node's report about itself. Parts that were not requested are null.
  *
- * Nodes running different versions exchange reports, and reject a report that contains an unknown value. To stay
+ * Nodes of different minor versions exchange reports, and reject a report that contains an unknown value. To stay
  * compatible, add new information as a new `maybe` field, which older nodes omit and ignore. Never add a value to a
  * `choice`.
  */

@@ -5,18 +5,12 @@ import { choice, count, fields, flag, list, maybe, number, type Shaped, text } f
 export const MAX_REQUEST_LENGTH = 4 * 1024
 
 /** The optional parts of a report. */
-const PARTS = ['topologies', 'processes', 'pubsubs', 'stores', 'samples'] as const
-export type Part = (typeof PARTS)[number] | 'calls'
-
-/** Older nodes reject unknown `parts`, so newer parts have their own fields. */
-export function requestParts(parts: readonly Part[]): Pick<ReportRequest, 'parts' | 'calls'> {
-  return { parts: parts.filter((part) => part !== 'calls'), calls: parts.includes('calls') }
-}
+const PARTS = ['topologies', 'processes', 'pubsubs', 'stores', 'samples', 'calls'] as const
+export type Part = (typeof PARTS)[number]
 
 /** A request for a report. */
 export const reportRequest = fields({
   parts: list(PARTS.length, choice(...PARTS)),
-  calls: maybe(flag),
   /** The previous report's `run` and the revision of its last event. The next report contains only newer events. */
   run: maybe(text(60)),
   revision: count,

@@ -31,10 +31,8 @@ export function buildCalls(model: ClusterModel): CallsView {
 
   return {
     responses: responses.slice(0, MAX_TARGETS).sort((a, b) => (a.name < b.name ? -1 : 1)),
-    unmeasuredCallers: nodes.filter(({ reports }) => reports.calls.responses === undefined).map(({ name }) => name),
     modules: modules.slice(0, MAX_MODULES).map(([, group]) => buildModule(group)),
     total: modules.length,
-    unmeasured: nodes.filter(({ reports }) => reports.calls.methods === undefined).map(({ name }) => name),
   }
 }
 

@@ -87,7 +87,7 @@ export async function serveBackup(core: StoreCore, functions: Functions, node: L
 export async function remoteSteps(self: Process, node: string, store: string, timeout: number): Promise<BackupSteps> {
   const reply = await self.call({ name: store, node }, atom('backup'), { timeout })
   const pid = isTuple(reply) ? reply[1] : undefined
-  if (!(pid instanceof Pid)) throw backupError(`${node} needs Tsunagi 0.4.0 or newer to export or import a store`)
+  if (!(pid instanceof Pid)) throw backupError(`the process ${store} on ${node} is not a Tsunagi store`)
 
   const step =
     <T>(name: keyof BackupSteps) =>

@@ -20,7 +20,7 @@ export const MERGE_PREFIX = 'actor-merge:'
 export const RECORD_FORMAT = 1
 /** Prefix of the keys that tell hosts when an actor's next task is due. The actor's address follows. */
 export const TASKS_PREFIX = 'tasks:'
-/** The format of a record with storage. 0.4.0 would drop the storage ID, so it must reject such a record. */
+/** The format of a record with storage. */
 export const STORAGE_FORMAT = 2
 /** The last code point. Storage keys cannot contain it, so appending it to a prefix gives the end of its range. */
 export const LAST_CHARACTER = '\u{10ffff}'

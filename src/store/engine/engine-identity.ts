@@ -15,7 +15,7 @@ export interface EngineIdentity {
   readonly server?: string | undefined
   /** The id that is stored in the server, once it is known. */
   readonly serverId?: string | undefined
-  /** The sender's store works, but does not list the receiver among its nodes. Versions up to 0.7.0 never say so. */
+  /** The sender's store works, but does not list the receiver among its nodes. */
   readonly lacksReceiver?: boolean
 }
 

@@ -9,9 +9,8 @@ import { copyContainers } from './copy-containers.ts'
 
 /**
  * A client's message: its pid, its incarnation ID, the calls as `{slot, number, request}`, and the Unix time in seconds.
- * A 0.7.0 client sends no time.
  */
-export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[], sentAt?: Term]
+export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[], sentAt: Term]
 /** The instance's response: a list of replies as `{number, isError, value}`. */
 export type ReplyMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
 

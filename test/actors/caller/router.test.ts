@@ -2,7 +2,6 @@ import { describe, expect, it, vi } from 'vitest'
 import { ActorRouter, type RoutedCall } from '../../../src/actors/caller/router.ts'
 import {
   AGAIN,
-  CANCEL_IS_FINAL,
   type CallHeader,
   DECLINED,
   decodeHeader,
@@ -78,7 +77,7 @@ describe('calls to one actor', () => {
     call()
 
     expect(takeAttempts()).toMatchObject([
-      { host: PREFERRED, caller: 77, number: 1, previous: 0, oldest: 1, flags: CANCEL_IS_FINAL },
+      { host: PREFERRED, caller: 77, number: 1, previous: 0, oldest: 1, flags: 0 },
       { number: 2, previous: 1, oldest: 1 },
       { number: 3, previous: 2, oldest: 1 },
       { number: 4, previous: 3, oldest: 2 },
@@ -139,8 +138,8 @@ describe('a redirect', () => {
 
     expect(takeAttempts()).toMatchObject([
       { host: PREFERRED },
-      { host: OTHER, flags: CANCEL_IS_FINAL | REDIRECTED },
-      { host: PREFERRED, flags: CANCEL_IS_FINAL },
+      { host: OTHER, flags: REDIRECTED },
+      { host: PREFERRED, flags: 0 },
     ])
   })
 
@@ -192,7 +191,7 @@ describe('a refused call', () => {
     const repeated = call()
     if (how === 'lost') router.lost(repeated)
     else repeated.refuse(INTERRUPTED)
-    expect(takeAttempts()[1]).toMatchObject({ number: 1, flags: CANCEL_IS_FINAL | REPEATED })
+    expect(takeAttempts()[1]).toMatchObject({ number: 1, flags: REPEATED })
 
     for (const reason of [NO_METHOD, FULL, FULL]) repeated.refuse(reason)
     expect(repeated.isSettled).toBe(false)
@@ -208,6 +207,6 @@ it('probes a host that has unanswered calls, and repeats them on another host on
   suspects.add(PREFERRED)
   checkHealth()
   pending.refuse(AGAIN)
-  const repeated = { host: OTHER, number: 1, flags: CANCEL_IS_FINAL | REPEATED }
+  const repeated = { host: OTHER, number: 1, flags: REPEATED }
   expect(takeAttempts()).toMatchObject([{ host: PREFERRED }, repeated, repeated])
 })

@@ -49,7 +49,7 @@ describe("an actor's address", () => {
 // Both ends of a call share these constants, so only a node of another version would notice a change.
 describe('released nodes rely on', () => {
   it('the flags', () => {
-    expect(wire).toMatchObject({ FROM_TURN: 1, REDIRECTED: 2, REPEATED: 4, CANCEL_IS_FINAL: 8 })
+    expect(wire).toMatchObject({ FROM_TURN: 1, REDIRECTED: 2, REPEATED: 4 })
   })
 
   it('the names of the processes and the internal methods', () => {

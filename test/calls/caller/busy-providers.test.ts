@@ -50,19 +50,6 @@ describe('a call to a provider whose slots are held by streams', () => {
 
     expect((await Promise.all(calls)).sort()).toEqual(['ERR_OVERLOADED', first.name, second.name])
   })
-
-  it('is queued if its caller is too old to understand the refusal', async () => {
-    const { caller, first, second, orders, stream } = await setup()
-    const { transport } = first.serviceHost.calls
-    const supports = transport.supports.bind(transport)
-    vi.spyOn(transport, 'supports').mockImplementation((node, it) => it !== 'busy-refusals' && supports(node, it))
-
-    const calls = [orders.where(), orders.where()]
-    await roundTrip(caller)
-    await stream.return?.()
-
-    expect((await Promise.all(calls)).sort()).toEqual([first.name, second.name].sort())
-  })
 })
 
 it('a call that must wait avoids the provider whose slots are all held by streams', async () => {

@@ -157,7 +157,7 @@ describe("a pinned call's error names its node", () => {
     await using cluster = await Cluster.create()
     const other = await cluster.start('other', { cluster: 'billing' })
     other.expose({ shop: { where: () => other.name } })
-    const caller = await cluster.join('caller', { cluster: { name: 'web', imports: {} } })
+    const caller = await cluster.join('caller', { cluster: 'web' })
     await caller.connect(other.name)
 
     const where = caller.proxy<{ where(): string }>('shop', { node: other.name, timeout: 50 }).where()

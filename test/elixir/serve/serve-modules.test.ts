@@ -80,6 +80,7 @@ describe('a served folder', () => {
         'Error',
         message,
         `Error: ${message}`,
+        tuple(null, null),
       ])
     }
   })
@@ -247,7 +248,7 @@ describe('a served function', () => {
     expect((await served.call(['errors.mjs', 'caused']))[3]).toMatch(
       /^Error: outer\n.+\n\[cause\]: RangeError: inner\n/,
     )
-    expect(await served.call(['errors.mjs', 'text'])).toEqual([ERROR, 'Error', 'just text', ''])
+    expect(await served.call(['errors.mjs', 'text'])).toEqual([ERROR, 'Error', 'just text', '', tuple(null, null)])
   })
 })
 
@@ -270,7 +271,6 @@ describe('an error', () => {
        }`,
     )
     await using served = new ServedProcess([...programs.worker, folder])
-    expect(await served.call(['details.mjs', 'file'])).toHaveLength(4)
     const [, , , , details] = await fail(served, ['details.mjs', 'file'])
     expect([...(details as Tuple)]).toEqual(['ENOENT', null])
     const [code, inner] = [...((await fail(served, ['details.mjs', 'caused']))[4] as Tuple)]

@@ -55,7 +55,7 @@ export class ServedProcess implements AsyncDisposable {
     })
   }
 
-  /** Calls a function: resolves with `{ok, Result}` or `{error, Name, Message, Stack}` as an array. */
+  /** Calls a function: resolves with `{ok, Result}` or `{error, Name, Message, Stack, Details}` as an array. */
   async call(path: readonly string[], args: readonly Term[] = [], view = 'terms'): Promise<Term[]> {
     const answer = await this.#request(encode(tuple(path, args, atom(view)), { keys: 'strings' }))
     return isTuple(answer) ? [...answer] : [answer]

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
-import { Clusters, PROTOCOL_VERSION } from '../../../src/erlang/peers/clusters.ts'
+import { PROTOCOL_VERSION } from '../../../src/base/protocol-version.ts'
+import { Clusters } from '../../../src/erlang/peers/clusters.ts'
 import type { ResolvedNodeOptions } from '../../../src/erlang/peers/node-options.ts'
 import type { Peers } from '../../../src/erlang/peers/peers.ts'
 import { atom } from '../../../src/erlang/term/index.ts'

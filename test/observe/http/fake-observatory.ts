@@ -45,7 +45,7 @@ export class FakeObservatory implements Observatory {
       processes: { nodes: [], total: 0 },
       pubsub: { pubsubs: [], total: 0 },
       store: { stores: [], total: 0 },
-      calls: { responses: [], unmeasuredCallers: [], modules: [], total: 0, unmeasured: [] },
+      calls: { responses: [], modules: [], total: 0 },
       actors: { classes: [], total: 0, slowest: [] },
       charts: { step: 5000, times: [], nodes: [] },
     }

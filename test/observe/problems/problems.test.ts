@@ -14,7 +14,7 @@ const vitals = (more: Partial<VitalsReport>): VitalsReport => {
     relapses: [],
     conditions: [],
     notices: [],
-    blocking: null,
+    blocking: { longestMs: 0, share: 0, since: null },
     ...more,
   }
 }
@@ -444,7 +444,7 @@ describe('the list of problems', () => {
     }
     expect(look(0)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
     expect(look(150)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
-    expect(look(700)).toEqual(['the event loop of b is slow: 700 ms late'])
+    expect(look(700)).toEqual(['the event loop of b is slow: blocked 50% of the time, for up to 0.7 s'])
   })
 
   it('blames periodic blocks on the event loop, even if the latest timers were on time', () => {

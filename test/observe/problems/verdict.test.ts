@@ -107,7 +107,7 @@ describe('the verdict', () => {
     expect(verdict.problems.map(({ text }) => text)).toEqual([
       'b is not connected: nobody listens',
       'the connection from a to c is full',
-      'the event loop of c is slow: 400 ms late',
+      'the event loop of c is slow: blocked 50% of the time, for up to 0.4 s',
       'the certificate CN=c@h of c expires soon: on 1970-01-01',
     ])
     stage.now += 2 * HOUR_MS
@@ -115,21 +115,21 @@ describe('the verdict', () => {
     expect(stage.verdict().text).toBe('the certificate CN=c@h of c has expired: on 1970-01-01')
   })
 
-  it('does not flap because of a single slow sample', () => {
+  it('does not flap because of a single bad sample', () => {
     const stage = new FakeCluster()
-    const look = (loopDelay: number) => {
+    const look = (full: boolean) => {
       stage.now += 1000
       stage.full('a@h', 'b@h')
-      stage.report('b@h', ['a@h'], { loopDelay })
+      stage.report('b@h', [{ to: 'a@h', full }])
       return stage.verdict()
     }
-    look(0)
-    expect(look(900)).toMatchObject({ level: 'good', settled: false })
-    expect(look(0)).toMatchObject({ level: 'good', settled: true })
-    for (let i = 0; i < 5; i++) look(900)
-    expect(look(0)).toMatchObject({ level: 'warning', text: 'the event loop of b is slow: 900 ms late' })
-    for (let i = 0; i < 5; i++) look(0)
-    expect(look(0).level).toBe('good')
+    look(false)
+    expect(look(true)).toMatchObject({ level: 'good', settled: false })
+    expect(look(false)).toMatchObject({ level: 'good', settled: true })
+    for (let i = 0; i < 5; i++) look(true)
+    expect(look(false)).toMatchObject({ level: 'warning', text: 'the connection from b to a is full' })
+    for (let i = 0; i < 5; i++) look(false)
+    expect(look(false).level).toBe('good')
     expect(stage.verdicts.takeChanges().map(({ isOver }) => isOver)).toEqual([false, true])
   })
 
@@ -151,7 +151,7 @@ describe('the verdict', () => {
       for (const name of names) stage.report(name, ['a@h'], { loopDelay: 500 })
     })
     expect(problems).toMatchObject([
-      { text: '20 event loops are slow: n0, n1, n2 and 17 more (500 ms late)', count: 20 },
+      { text: '20 event loops are slow: n0, n1, n2 and 17 more (blocked 50% of the time, for up to 0.5 s)', count: 20 },
     ])
     expect(problems[0]?.nodes).toHaveLength(20)
   })

@@ -30,9 +30,6 @@ defmodule Tsunagi.JS.Error do
     if is_tuple(result) and elem(result, 0) == :error, do: {:error, thrown(result)}, else: result
   end
 
-  # A worker bundled with an older version of Tsunagi sends neither `code` nor `cause`.
-  defp thrown({:error, name, message, stack}), do: thrown({:error, name, message, stack, {nil, nil}})
-
   defp thrown({:error, name, message, stack, {code, cause}}) do
     cause =
       case cause do

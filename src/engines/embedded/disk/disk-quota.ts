@@ -17,7 +17,7 @@ const NO_DISK = -2
  *
  * Unlike memory (see `Capacity`), the smallest disk does not set the limit, because a node survives a full disk and the
  * store continues without its copy. One node with room is enough, or a majority of the `members`. A node without a
- * directory cannot stand in for a disk, unless it is a member. A node of an earlier version announces no limit.
+ * directory cannot stand in for a disk, unless it is a member.
  */
 export class DiskQuota {
   readonly #context: EngineContext

@@ -77,7 +77,7 @@ function actorFacts({ activity, alarm: dueAt, alarmFailures, node }: ActorView):
   if (node === null) return { host: 'none: the actor is stopped', alarm }
 
   const host = <NodeName name={node} />
-  if (activity === null) return { host, activity: 'unknown: its host is unresponsive or older than 0.5.0', alarm }
+  if (activity === null) return { host, activity: 'unknown: its host is unresponsive', alarm }
 
   const { connections, mailbox, method, runningMs } = activity
   return {

@@ -4,7 +4,7 @@ import { useParam } from '../../route/route.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
-import { formatBound, formatCount, formatMs, formatPercent, orUnknown, plural, shortName } from '../../ui/format.ts'
+import { formatBound, formatCount, formatMs, formatPercent, orUnknown, plural } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
@@ -81,7 +81,7 @@ export function CallsPanel() {
   const [filter] = useParam('filter')
   if (view === undefined) return <Waiting />
 
-  const { responses, unmeasuredCallers } = view
+  const { responses } = view
   return (
     <section class="card" aria-labelledby="calls-title">
       <div class="panel-head">
@@ -104,11 +104,6 @@ export function CallsPanel() {
           </Empty>
         }
       />
-      {unmeasuredCallers.length > 0 && (
-        <p class="soft">
-          Nodes older than 0.6.0 do not measure response times: {unmeasuredCallers.map(shortName).join(', ')}.
-        </p>
-      )}
       <Providers view={view} filter={filter} />
     </section>
   )
@@ -116,7 +111,7 @@ export function CallsPanel() {
 
 /** The load on each method, and on each provider of a module or an actor class. */
 function Providers({ view, filter }: { readonly view: CallsView; readonly filter: Parameters<typeof matches>[0] }) {
-  const { total, unmeasured } = view
+  const { total } = view
   const modules = view.modules.map((module) => ({ ...module, kind: module.isActor ? 'actor' : 'module' }))
   const findMethods = ({ kind, methods, name }: ModuleView & Named) =>
     methods.map((it) => ({ ...it, kind, name: `${name}.${it.name}` })).filter((it) => matches(filter, it.name))
@@ -139,9 +134,6 @@ function Providers({ view, filter }: { readonly view: CallsView; readonly filter
           }
         />
         {total > modules.length && <p class="soft">{plural(total - modules.length, 'more module')}.</p>}
-        {unmeasured.length > 0 && (
-          <p class="soft">Nodes older than 0.5.0 do not measure calls: {unmeasured.map(shortName).join(', ')}.</p>
-        )}
       </section>
 
       {shown.length > 0 && (

@@ -3,13 +3,13 @@
 //
 // A *size record* says that N nodes have stored the write V. Its key ends in N, and V is its origin. The size of a
 // side is the largest N whose V the other side lacks, because all of those nodes were on this side after the split.
-// Records are ordinary entries, so they survive restarts and failovers, and 0.7.0 nodes replicate them.
+// Records are ordinary entries, so they survive restarts and failovers.
 import { encode } from '../../../../erlang/term/index.ts'
 import { statePrefix } from '../../../../store/engine/service-keys.ts'
 import type { Version } from '../../../../store/engine/version.ts'
 import type { Operation, VersionVector } from './log.ts'
 
-/** No service has an empty name, so 0.7.0 also hides these keys, and leaves them out of backups and merges. */
+/** No service has an empty name, so these keys are hidden, and left out of backups and merges. */
 const SIZE_PREFIX = `${statePrefix('')}side\0`
 /** Larger sides count as this many nodes, which bounds the number of records. */
 const MAX_NODES = 1024
