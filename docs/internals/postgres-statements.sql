@@ -99,7 +99,7 @@ where
   );
 
 -- cleanup
--- Session without its last commit, and a `CleanupPosition`. Undefined if the heartbeat cleans up.
+-- Session without its last commit, and a `CleanupPosition`.
 select
   "tsunagi".tsunagi_cleanup_v4 ($1, $5, $6, $7)
 from
@@ -132,7 +132,7 @@ where
   );
 
 -- commit
--- Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`, and
+-- Session, serial, steps, key locks, and whether a key is shared. It also returns the parameters of `notify`, and
 -- the sessions that poll.
 select
   reply,
@@ -171,10 +171,10 @@ from
   unnest($1::text::text[], $2::text::text[]) woken (channel, id);
 
 -- commitAndNotify
--- Does the work of `commit` and `notify` in one request, if the installation has the procedure. The procedure commits
--- while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous standby, which
--- acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
--- `tsunagi_commit_v5` also takes a cursor and prefixes. Unless they are null, it then does the work of `changes`.
+-- Does the work of `commit` and `notify` in one request. It also takes a cursor and prefixes, and does the work of
+-- `changes` unless they are null.
+-- The procedure commits while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous
+-- standby, which acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
 call "tsunagi".tsunagi_commit_v5 (
   $1,
   $2,

@@ -10,6 +10,6 @@ interface SchemaOptions extends OutputOptions {
 export async function printSchema(options: SchemaOptions): Promise<void> {
   const schema = checkName(options.schema, '--schema')
   const grants = options.role === undefined ? '' : `\n\n${grantSql(schema, checkName(options.role, '--role'))}`
-  const sql = setupSql(schema, { grantee: options.role }) + grants
+  const sql = setupSql(schema, options.role) + grants
   report(options, { sql }, sql)
 }

@@ -20,8 +20,8 @@ it('postgres-setup.sql is what creates a new installation', async () => {
   const header = `${GENERATED}
 --
 -- The first node that connects to a database runs this block, which creates whatever is missing in one transaction.
--- \`tsunagi store schema\` prints it for another schema, or with the grants for a role. Installed functions never change,
--- so a new installation also gets those that earlier releases call. postgres-statements.sql shows which ones today's nodes call.`
+-- \`tsunagi store schema\` prints it for another schema, or with the grants for a role. postgres-statements.sql shows how nodes
+-- call the routines.`
 
   await expect(`${header}\n\n${setupSql(DEFAULT_SCHEMA)}\n`).toMatchFileSnapshot(
     '../../docs/internals/postgres-setup.sql',
@@ -40,14 +40,11 @@ it("postgres-statements.sql has a store's statements for a new installation", as
 --   1 / (... ::regclass = 12345::oid)::integer      divides by zero if a restore has replaced the tables
 --   current_setting('the isolation level must...')  fails if another client of a pooler has changed that level
 --   current_setting('statement_timeout')::integer   fails if there is a timeout, because the value then has a unit`
-  const features = { isParallel: true, avoidsLockedRows: true, separatesCleanup: true, readsBack: true }
-  const statements = createStatements({ schema: DEFAULT_SCHEMA, entriesOid: 12345, ...features }, undefined)
+  const statements = createStatements({ schema: DEFAULT_SCHEMA, entriesOid: 12345 }, undefined)
   const rendered = Object.entries({
     ...statements,
     awaitRows: statements.awaitRows('default', [Buffer.from('key')]),
-  }).map(
-    ([name, sql]) => `-- ${commentOn(name)}\n${format(sql ?? '', { language: 'postgresql', expressionWidth: 90 })};\n`,
-  )
+  }).map(([name, sql]) => `-- ${commentOn(name)}\n${format(sql, { language: 'postgresql', expressionWidth: 90 })};\n`)
 
   await expect([`${header}\n`, ...rendered].join('\n')).toMatchFileSnapshot(
     '../../docs/internals/postgres-statements.sql',

@@ -9,11 +9,10 @@ import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
-import { runCommand } from '../../cli/support.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
-import { connect, countStart, createOwnedDatabase, describeClientVersion3 } from './postgres-admin.ts'
+import { connect, createOwnedDatabase, describeClientVersion3 } from './postgres-admin.ts'
 import { connectionOf, describeServer, POSTGRES, QUIET, REDIS, readyStores, sessionOf } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
 
@@ -275,19 +274,6 @@ describeServer(POSTGRES, 'a read-back', (server) => {
 
   it('takes no round trip of its own if the pool has one connection', async () => {
     expect(await measure(server().url, 1)).toEqual({ write: 1, read: 1, warnings: [] })
-  })
-
-  it('is a separate request for a role that cannot install the procedure, which is told once', async () => {
-    await using db = await createOwnedDatabase(server())
-    await countStart(db.url)
-    const { text: setup } = await runCommand(['store', 'schema', '--role', db.app])
-    await db.sql.unsafe(setup)
-    await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
-
-    const advice = expect.stringContaining(`tsunagi store schema --schema tsunagi --role ${db.app}`)
-    expect(await measure(db.appUrl)).toEqual({ write: 2, read: 1, warnings: [advice] })
-    await db.sql.unsafe(setup)
-    expect(await measure(db.appUrl)).toEqual({ write: 1, read: 1, warnings: [] })
   })
 
   describeTools('behind a pooler', ['pgbouncer'], () => {

@@ -29,8 +29,8 @@ export interface PostgresStoreOptions {
 const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [passwordFunction] } as const
 
 /**
- * A store engine that keeps its values in PostgreSQL 13 or later. It needs the `postgres` package, and creates its
- * tables on first use. All stores of a node share one connection pool.
+ * A store engine that keeps its values in PostgreSQL 13 or later. It needs version 4 of the `postgres` package, and
+ * creates its tables on first use. All stores of a node share one connection pool.
  *
  * @param url a `postgres://` URL with libpq's parameters, such as `sslmode`. It may be `undefined` only so that an
  *   environment variable can be passed as it is
@@ -41,7 +41,6 @@ const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [
 export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
   const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
-  const upgrade = { hasFailed: false }
 
   return serverEngine(
     {
@@ -50,8 +49,7 @@ export function postgres(url: string | undefined, options: PostgresStoreOptions 
       settings: [url, poolSize, schema, password],
       // A step has at most one key, so a group never has to lock the whole store.
       maxGroupSteps: MAX_KEY_LOCKS,
-      connect: (context) =>
-        PostgresConnection.open({ url: url as string, poolSize, schema, password }, context, upgrade),
+      connect: (context) => PostgresConnection.open({ url: url as string, poolSize, schema, password }, context),
       classify: classifyError,
     },
     `${redactUrl(url as string)} ${schema ?? ''}`,

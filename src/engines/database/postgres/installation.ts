@@ -1,10 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
-import { CLEANUP_OBJECTS } from './cleanup.ts'
-import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
-import { PARALLEL_OBJECTS } from './parallel-commits.ts'
-import { READ_BACK_OBJECTS } from './read-back.ts'
-import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
+import { classifyError } from './failures.ts'
+import { ADDED_OBJECTS, BASE_OBJECTS, DEFAULT_SCHEMA, identifier, OBJECTS, setupSql, TABLES } from './schema.ts'
 
 /** Runs a statement without parameters, and returns its rows. */
 export type Query = (text: string) => Promise<readonly (readonly unknown[])[]>
@@ -22,19 +19,6 @@ export interface Installation {
   readonly schema: string
   /** The OID of `tsunagi_entries`, which changes when a restore replaces the table. */
   readonly entriesOid: number
-  /** Whether this role can use the objects of `parallel-commits.ts`. */
-  readonly isParallel: boolean
-  /** Whether this role can also use the objects of `locked-rows.ts`. */
-  readonly avoidsLockedRows: boolean
-  /** Whether this role can also use the objects of `cleanup.ts`. */
-  readonly separatesCleanup: boolean
-  /** Whether this role can also use the objects of `read-back.ts`. */
-  readonly readsBack: boolean
-}
-
-/** Outlives a connection, because a guard against DDL may close the one that attempts the upgrade. */
-export interface Upgrade {
-  hasFailed: boolean
 }
 
 interface CatalogObject {
@@ -52,15 +36,13 @@ interface Catalog {
   readonly searchPath: string
   /** The schemas on the search path that exist, and that this role may use. */
   readonly visible: readonly string[]
-  /** Whether the search path leads to the type that stands in for an installation elsewhere. */
+  /** Whether the search path leads to the type with which releases before 2.0 marked an installation elsewhere. */
   readonly hasPlaceholder: boolean
   /** Our objects in all schemas, including those that this role may not use. */
   readonly objects: readonly (CatalogObject & { readonly schema: string; readonly name: string })[]
 }
 
 export const INSUFFICIENT_PRIVILEGE = '42501'
-/** Long enough for another node's upgrade, but not for an administrator's open transaction. */
-const UPGRADE_LOCK_TIMEOUT_MS = 500
 
 /**
  * `pg_dump` and `pg_restore` leave an empty search path on a pooler's connection, which would hide the installation. The
@@ -87,7 +69,7 @@ const CATALOG = `
     from pg_settings where name = 'search_path' and setting in ('', '""'))`
 
 /**
- * Finds the installation. A node's first connection also creates, extends or repairs it. Later ones never do, because
+ * Finds the installation. A node's first connection also creates, upgrades or repairs it. Later ones never do, because
  * they would race with a restore.
  *
  * @throws StoreError `ERR_STORE_REFUSED`; Error while the installation is incomplete
@@ -96,7 +78,6 @@ export async function openInstallation(
   query: Query,
   location: Location,
   context: ConnectContext,
-  upgrade: Upgrade,
 ): Promise<Installation> {
   const isReconnect = context.previous !== undefined
   const catalog = await readCatalog(query)
@@ -114,9 +95,18 @@ export async function openInstallation(
       throw new Error(`Tsunagi's tables in the schema ${schema} have been dropped or emptied: ${advice}`)
     }
 
-    const isComplete = missing.length === 0 && objects.size === Object.keys(OBJECTS).length
-    if (!isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
-      await (missing.length > 0 ? query(setupSql(schema)) : tryUpgrade(query, schema, upgrade))
+    const outdated = Object.keys(ADDED_OBJECTS).filter((name) => !objects.has(name))
+    const lack = `the schema ${schema} lacks ${outdated.join(', ')}`
+    if (outdated.length > 0 && isReconnect) {
+      throw new Error(`${lack}, as after restoring a dump from an older release: restart a node, or ${fix}`)
+    }
+
+    if (missing.length > 0 || outdated.length > 0) {
+      await query(setupSql(schema)).catch((error: Error) => {
+        // Apart from a lack of privileges, a trigger can forbid changes to the schema.
+        const isRefusedUpgrade = missing.length === 0 && classifyError(error, 'other') === 'refused'
+        throw isRefusedUpgrade ? refusal(`${lack}, and this node cannot upgrade it (${error.message}): ${fix}`) : error
+      })
       if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
       objects = objectsIn(await readCatalog(query), schema)
     }
@@ -126,35 +116,12 @@ export async function openInstallation(
     throw refusal(`${message}: ${objects.size === 0 ? 'grant the role CREATE on the database, or ' : ''}${fix}`)
   }
 
-  const canUse = (group: object): boolean => Object.keys(group).every((name) => objects.get(name)?.isUsable)
-  const isParallel = canUse(PARALLEL_OBJECTS)
-  const avoidsLockedRows = isParallel && canUse(LOCKED_ROW_OBJECTS)
-  const separatesCleanup = avoidsLockedRows && canUse(CLEANUP_OBJECTS)
-  const readsBack = separatesCleanup && canUse(READ_BACK_OBJECTS)
-  if (!isParallel) context.warn(`writes are slower, because this role can use only the SQL functions of 0.4.0: ${fix}`)
-  else if (!avoidsLockedRows) {
-    context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
-  } else if (!separatesCleanup) {
-    context.warn(
-      `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.7.0: ${fix}`,
-    )
-  } else if (!readsBack) {
-    const effect = 'writes take an extra round trip, and wake no peers behind a pooler'
-    context.warn(`${effect}, because this role can use only the SQL functions of 1.0.0: ${fix}, and restart this node`)
-  }
-  const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0
-  return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack }
+  const denied = Object.keys(ADDED_OBJECTS).filter((name) => objects.get(name)?.isUsable === false)
+  if (denied.length > 0) throw refusal(`this role may not use ${denied.join(', ')}: ${fix}`)
+  return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0 }
 }
 
-/** Adds the newer objects if it can. A node works without them, so no failure may keep it from starting. */
-async function tryUpgrade(query: Query, schema: string, upgrade: Upgrade): Promise<void> {
-  if (upgrade.hasFailed) return
-  await query(setupSql(schema, { lockTimeoutMs: UPGRADE_LOCK_TIMEOUT_MS })).catch(() => {
-    upgrade.hasFailed = true
-  })
-}
-
-/** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */
+/** Prefers an installation on the search path. Otherwise, the default schema takes the place of `public`. */
 function chooseSchema(catalog: Catalog, context: ConnectContext): string {
   const { visible, role, canCreateSchema } = catalog
   const defaults = objectsIn(catalog, DEFAULT_SCHEMA)
@@ -170,7 +137,9 @@ function chooseSchema(catalog: Catalog, context: ConnectContext): string {
     )
   }
   if (installed[0] !== undefined) return installed[0]
-  if (hasDefault && catalog.hasPlaceholder) return DEFAULT_SCHEMA
+  // The default schema is not on the path. A schema that is added ahead of `public` later must not hide its data.
+  const followsPublic = visible.includes('public') && defaults.get('tsunagi_entries')?.isUsable
+  if (hasDefault && (followsPublic || catalog.hasPlaceholder)) return DEFAULT_SCHEMA
 
   const current = visible[0] ?? firstSchema(catalog.searchPath)
   const wanted = current === role || !canCreateSchema ? current : firstSchema(catalog.searchPath)
@@ -247,13 +216,13 @@ function schemasOf(searchPath: string): string[] {
   )
 }
 
-/** Lists the required objects that do not exist, or all empty tables after a `TRUNCATE`. @throws StoreError */
+/** Lists the base objects that do not exist, or all empty tables after a `TRUNCATE`. @throws StoreError */
 async function findMissing(
   query: Query,
   schema: string,
   objects: ReadonlyMap<string, CatalogObject>,
 ): Promise<string[]> {
-  const missing = Object.keys(REQUIRED_OBJECTS).filter((name) => !objects.has(name))
+  const missing = Object.keys(BASE_OBJECTS).filter((name) => !objects.has(name))
   if (!objects.has('tsunagi_format')) return missing
 
   const firstRow = async (columns: string, table: string) =>

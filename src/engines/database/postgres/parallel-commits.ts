@@ -1,15 +1,12 @@
-// The objects that let commits share disk flushes. Nodes can work without them, because a role may not be allowed to add
-// them to an installation from 0.4.0.
+// The objects that let commits share disk flushes.
 //
 // A commit holds its locks until it is flushed, so these commits only share the log's lock. They are still durable before
 // anyone sees them, but become visible in any order. Readers restore the order: a commit locks its first version before
 // any higher version is issued, and a reader waits for the locks of all versions in a page before it reads the page.
-// A 0.4.0 node does not wait, so commits take the log's lock exclusively while a store has such a session.
-//
-// Nothing here depends on 0.4.0's objects, or `pg_restore --clean` could not drop them to restore an older dump.
+// While a store has a session without `PARALLEL_SUFFIX`, which does not wait, commits take the log's lock exclusively.
 
-import { pageEnd, pageRows } from './change-log.ts'
-import { COMMIT_VARIABLES, FUNCTION_SETTINGS, LOCK_KEYS, NEXT_VERSION, runSteps } from './functions.ts'
+import { PAGE_END, pageRows } from './change-log.ts'
+import { COMMIT_VARIABLES, FUNCTION_SETTINGS, LOCK_KEYS, NEXT_VERSION, RUN_STEPS } from './functions.ts'
 
 /** Ends the channel of a session that waits for versions. By itself, it marks such a session that cannot be notified. */
 export const PARALLEL_SUFFIX = '_v2'
@@ -43,20 +40,10 @@ const SESSION_PARAMETERS =
 export const COMMIT_PARAMETERS = `${SESSION_PARAMETERS},
   p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid`
 
-const LIMIT_ROW_WAITS = `
-  ignored := set_config('lock_timeout', p_row_timeout, true);`
-
-const LIST_POLLER = `
-      elsif peer.follows and peer.id <> p_session and peer.channel = '${PARALLEL_SUFFIX}' then
-        pollers := concat_ws(',', pollers, peer.id);`
-
-/** Version 3 adds a timeout for rows (`locked-rows.ts`), and version 5 lists the sessions that poll (`read-back.ts`). */
-type Version = 'v2' | 'v3' | 'v5'
-
-/** Returns the statement that creates the function which applies a commit. */
-export const applyFunction = (version: Version): string => `create function tsunagi_apply_${version}(
-  ${COMMIT_PARAMETERS}${version === 'v2' ? '' : ', p_row_timeout text'},
-  out reply text, out channels text[], out sessions bigint[]${version === 'v5' ? ', out pollers text' : ''}
+/** Applies a commit. `p_row_timeout` limits waits for rows (`locked-rows.ts`), and `pollers` lists the followers without a channel. */
+const APPLY_FUNCTION = `create function tsunagi_apply_v5(
+  ${COMMIT_PARAMETERS}, p_row_timeout text,
+  out reply text, out channels text[], out sessions bigint[], out pollers text
 ) language plpgsql ${FUNCTION_SETTINGS} as $$
 declare
   ${COMMIT_VARIABLES}
@@ -101,7 +88,9 @@ begin
       is_logged := is_logged or peer.follows;
       if peer.follows and peer.id <> p_session and peer.channel <> '${PARALLEL_SUFFIX}' then
         channels := array_append(channels, peer.channel);
-        sessions := array_append(sessions, peer.id);${version === 'v5' ? LIST_POLLER : ''}
+        sessions := array_append(sessions, peer.id);
+      elsif peer.follows and peer.id <> p_session and peer.channel = '${PARALLEL_SUFFIX}' then
+        pollers := concat_ws(',', pollers, peer.id);
       end if;
     end loop;
   end if;
@@ -115,33 +104,14 @@ begin
       continue when not pg_try_advisory_xact_lock(${versionLock('first_version')});
       exit when first_version = state.base + pg_sequence_last_value('tsunagi_versions');
     end loop;
-  end if;${version === 'v2' ? '' : LIMIT_ROW_WAITS}
-  ${runSteps(`coalesce(case when next_version is null then first_version end, ${NEXT_VERSION})`)}
+  end if;
+  ignored := set_config('lock_timeout', p_row_timeout, true);
+  ${RUN_STEPS}
 
   reply := array_to_string(results, ',');
   -- The session may have abandoned this commit, and the next one has run in parallel if it has other keys.
   update tsunagi_receipts r set bucket = p_serial / ${BUCKET_COMMITS}, last_commit = p_serial, last_results = reply
   where ${IS_RECEIPT} and last_commit < p_serial;
-end $$;`
-
-/** Returns the statement that creates the procedure which applies a commit, and then notifies. */
-export const commitProcedure = (version: 'v2' | 'v3'): string => `create procedure tsunagi_commit_${version}(
-  ${COMMIT_PARAMETERS}${version === 'v3' ? ', p_row_timeout text' : ''},
-  p_search_path text, inout reply text
-) language plpgsql as $$
-declare
-  ignored text := set_config('search_path', p_search_path, true);
-  outcome record;
-begin
-  outcome := tsunagi_apply_${version}($1, $2, $3, $4, $5, $6, $7, $8, $9, $10${version === 'v3' ? ', $11' : ''});
-  reply := outcome.reply;
-  if outcome.channels is null then return; end if;
-
-  -- A transaction that notifies holds a server-wide lock through its flush. The next one has nothing to flush.
-  commit;
-  for i in 1..cardinality(outcome.channels) loop
-    ignored := pg_notify(outcome.channels[i], outcome.sessions[i]::text);
-  end loop;
 end $$;`
 
 /** The statements that create the objects, by name. */
@@ -150,9 +120,6 @@ export const PARALLEL_OBJECTS = {
   store text collate "C", joined bigint, bucket bigint, last_commit bigint not null, last_results text,
   primary key (store, joined, bucket)
 ) with (fillfactor = 20);`,
-
-  tsunagi_apply_v2: applyFunction('v2'),
-  tsunagi_commit_v2: commitProcedure('v2'),
 
   tsunagi_changes_v2: `create function tsunagi_changes_v2(
   ${SESSION_PARAMETERS},
@@ -164,7 +131,7 @@ export const PARALLEL_OBJECTS = {
 declare
   store_lock integer := hashtext(p_store);
   page_end bigint; is_partial boolean; awaited bigint := p_cursor + 1;
-begin${pageEnd('')} into page_end, is_partial;
+begin${PAGE_END} into page_end, is_partial;
 
   if page_end - p_cursor > ${MAX_AWAITED_VERSIONS} then
     ${waitFor('pg_advisory_xact_lock(store_lock, 1)')}
@@ -176,6 +143,8 @@ begin${pageEnd('')} into page_end, is_partial;
     end loop;
   end if;
 
-  return query${pageRows('', 'select page_end as last, is_partial as has_more', hasReceipt(''))};
+  return query${pageRows('select page_end as last, is_partial as has_more', hasReceipt(''))};
 end $$;`,
+
+  tsunagi_apply_v5: APPLY_FUNCTION,
 }

@@ -1,9 +1,7 @@
-// The objects that commit, notify and read the commit back in one request, and that name the sessions which no
-// notification can reach. Nodes can work without them, because a role may not be allowed to add them to an installation
-// from 1.0.0.
+// The procedure that commits, notifies and reads the commit back in one request.
 
 import type { ChangePage, Row } from '../driver.ts'
-import { applyFunction, COMMIT_PARAMETERS } from './parallel-commits.ts'
+import { COMMIT_PARAMETERS } from './parallel-commits.ts'
 
 /** How long the read may wait for another node's commit. This node's next commit waits too, even if it needs no read. */
 const READ_TIMEOUT = '5ms'
@@ -21,7 +19,6 @@ const PACKED_PAGE = `float8send(max(c.last)) || boolsend(bool_or(c.has_more) is 
 
 /** The statements that create the objects, by name. */
 export const READ_BACK_OBJECTS = {
-  tsunagi_apply_v5: applyFunction('v5'),
   tsunagi_commit_v5: `create procedure tsunagi_commit_v5(
   ${COMMIT_PARAMETERS}, p_row_timeout text,
   p_search_path text, p_cursor bigint, p_prefixes bytea[], inout reply text, inout pollers text, inout page bytea

@@ -1,8 +1,6 @@
 import { OptionError } from '../../../base/errors.ts'
 import { FORMAT_VERSION } from '../driver.ts'
 import { CLEANUP_OBJECTS } from './cleanup.ts'
-import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
-import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { READ_BACK_OBJECTS } from './read-back.ts'
 
@@ -35,23 +33,18 @@ create index on tsunagi_entries (store, owner) where owner is not null;`,
 ) with (fillfactor = 20);`,
 }
 
-/** Everything that a store cannot work without. */
-export const REQUIRED_OBJECTS = {
+/** What every release has installed, so a missing one is damage rather than a pending upgrade. */
+export const BASE_OBJECTS = {
   ...TABLES,
   tsunagi_versions: 'create sequence tsunagi_versions;',
   tsunagi_step: `create type tsunagi_step as (
   op "char", id bytea, long_key bytea, value bytea, number bigint, ttl bigint, stale bigint, is_ephemeral boolean);`,
-  tsunagi_commit: COMMIT_FUNCTION,
-  tsunagi_heartbeat: HEARTBEAT_FUNCTION,
 }
 
-export const OBJECTS = {
-  ...REQUIRED_OBJECTS,
-  ...PARALLEL_OBJECTS,
-  ...LOCKED_ROW_OBJECTS,
-  ...CLEANUP_OBJECTS,
-  ...READ_BACK_OBJECTS,
-}
+/** What an installation from an earlier release may lack. Its own routines stay, and are never called. */
+export const ADDED_OBJECTS = { ...PARALLEL_OBJECTS, ...CLEANUP_OBJECTS, ...READ_BACK_OBJECTS }
+
+export const OBJECTS = { ...BASE_OBJECTS, ...ADDED_OBJECTS }
 
 /** The SQLSTATE of the warning with which the setup names the roles that lack access. */
 export const REVOKED_STATE = '01T01'
@@ -59,15 +52,12 @@ export const REVOKED_STATE = '01T01'
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
 const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
 
-interface SetupOptions {
-  /** A role that is about to get access, and so needs no warning. */
-  readonly grantee?: string | undefined
-  readonly lockTimeoutMs?: number
-}
-
-/** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
-export function setupSql(schema: string, { grantee, lockTimeoutMs }: SetupOptions = {}): string {
-  const timeout = lockTimeoutMs === undefined ? '' : `set local lock_timeout = ${lockTimeoutMs};\n`
+/**
+ * Returns the SQL that creates whatever is missing in a schema, in one transaction.
+ *
+ * @param grantee a role that is about to get access, and so needs no warning
+ */
+export function setupSql(schema: string, grantee?: string): string {
   const exemption =
     grantee === undefined ? '' : `excluded := array_remove(excluded, quote_ident(${literal(grantee)}));\n`
   const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
@@ -80,11 +70,12 @@ declare
   original_path text := current_setting('search_path'); home oid; existing name[]; item record;
   excluded text[] := '{}';
 begin
-${timeout}perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
+perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
 if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
 home := (select oid from pg_namespace where nspname = ${literal(schema)});
 perform set_config('search_path', ${literal(identifier(schema))}, true);
 
+-- Before 2.0, an installation in another schema could leave a placeholder type here.
 if exists (select from pg_class where relnamespace = home and relname = 'tsunagi_format' and relkind = 'c') then
   drop type tsunagi_format;
 end if;
@@ -133,12 +124,7 @@ ${exemption}if excluded <> '{}' then
     message = 'Tsunagi gives no default access to these roles: ' || array_to_string(excluded, ', ') || ${literal(advice)};
 end if;
 
--- A 0.4.0 node that does not find tsunagi_format would start an empty installation. A type of that name stops it.
 perform set_config('search_path', original_path, true);
-if to_regclass('tsunagi_format') is null and has_schema_privilege(current_schema, 'create') then
-  create type tsunagi_format as (placeholder boolean);
-  comment on type tsunagi_format is ${literal(`Stops Tsunagi 0.4.0, which needs search_path=${schema}`)};
-end if;
 end $setup$;`
 }
 

@@ -1,5 +1,5 @@
 import { PAGE_BYTES } from '../driver.ts'
-import { hasCursor, pageEnd, pageRows } from './change-log.ts'
+import { hasCursor } from './change-log.ts'
 import { NOW } from './functions.ts'
 import type { Installation } from './installation.ts'
 import { awaitRowsBlock } from './locked-rows.ts'
@@ -34,23 +34,23 @@ const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 export interface Statements {
   /** Session, cursor, serial, channel, lease, prefixes, floor, the node's key, and whether that key existed last time. */
   readonly heartbeat: string
-  /** Session without its last commit, and a `CleanupPosition`. Undefined if the heartbeat cleans up. */
-  readonly cleanup: string | undefined
+  /** Session without its last commit, and a `CleanupPosition`. */
+  readonly cleanup: string
   /**
-   * Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`, and
+   * Session, serial, steps, key locks, and whether a key is shared. It also returns the parameters of `notify`, and
    * the sessions that poll.
    */
   readonly commit: string
   /** Channels and sessions. */
   readonly notify: string
   /**
-   * Does the work of `commit` and `notify` in one request, if the installation has the procedure. The procedure commits
-   * while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous standby, which
-   * acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
+   * Does the work of `commit` and `notify` in one request. It also takes a cursor and prefixes, and does the work of
+   * `changes` unless they are null.
    *
-   * `tsunagi_commit_v5` also takes a cursor and prefixes. Unless they are null, it then does the work of `changes`.
+   * The procedure commits while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous
+   * standby, which acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
    */
-  readonly commitAndNotify: string | undefined
+  readonly commitAndNotify: string
   /** Returns a statement that waits until these rows are unlocked, without taking any of the store's locks. */
   awaitRows(store: string, ids: readonly Buffer[]): string
   /**
@@ -80,7 +80,7 @@ export interface Statements {
 
 /** @param lockTimeout a value for the server's `lock_timeout`, which replaces both default timeouts */
 export function createStatements(installation: Installation, lockTimeout: string | undefined): Statements {
-  const { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup, readsBack } = installation
+  const { schema, entriesOid } = installation
   const prefix = `${identifier(schema)}.`
   const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
   const searchPath = literal(identifier(schema))
@@ -94,14 +94,10 @@ export function createStatements(installation: Installation, lockTimeout: string
   const rowTimeout = literal(lockTimeout ?? ROW_TIMEOUT)
   const isConfigured = `${limitsWaits} and set_config('search_path', ${searchPath}, true) <> ''`
   const canCall = `${isSameTable} and ${isConfigured}`
-
-  const version = readsBack ? 'v5' : avoidsLockedRows ? 'v3' : 'v2'
-  const constants = `${entriesOid}::oid${avoidsLockedRows ? `, ${rowTimeout}` : ''}`
-  const heartbeat = `tsunagi_heartbeat${separatesCleanup ? '_v4' : avoidsLockedRows ? '_v3' : ''}`
+  const constants = `${entriesOid}::oid, ${rowTimeout}`
 
   const isSession = 's.store = $1 and s.id = $2 and s.joined = $3'
-  const hasLastCommit = isParallel ? hasReceipt(prefix) : 's.last_commit >= $5'
-  const isIntact = `s.heartbeat >= $4 and ${hasLastCommit}`
+  const isIntact = `s.heartbeat >= $4 and ${hasReceipt(prefix)}`
   const hasNodeKey = `exists (select from ${entries} where store = $1 and id = $12)`
   // A node's key is only deleted when its session expires. Otherwise, someone has emptied the table.
   const isEmptied = `$13 and s.is_live and s.heartbeat = $4 and not ${hasNodeKey}`
@@ -114,10 +110,8 @@ export function createStatements(installation: Installation, lockTimeout: string
     and case when ${limitsWaits}
       then pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $7)::text = '' end`
   const receipt = `last_commit = $6, last_results = (base + nextval(${literal(`${prefix}tsunagi_versions`)}))::text || ','`
-  const claim = isParallel
-    ? `update ${prefix}tsunagi_receipts r set ${receipt}, bucket = $6 / ${BUCKET_COMMITS}
+  const claim = `update ${prefix}tsunagi_receipts r set ${receipt}, bucket = $6 / ${BUCKET_COMMITS}
       from (select base from ${sessions} s where ${canPut} for share) s where ${IS_RECEIPT}`
-    : `update ${sessions} s set ${receipt} where ${canPut} and ${hasLastCommit}`
 
   const columns = (value: string): string =>
     `coalesce(long_key, id), version, case when ${IS_LIVE} then ${value} end, stale_at, expires_at, owner`
@@ -141,28 +135,21 @@ export function createStatements(installation: Installation, lockTimeout: string
 
   return {
     heartbeat: `
-      select ${prefix}${heartbeat}($1, $2, $7, $8, $9, $6, $10, $11),
+      select ${prefix}tsunagi_heartbeat_v4($1, $2, $7, $8, $9, $6, $10, $11),
         ${keepsNodeKey}
       from ${oneRow} where ${canCall} and not exists (
         select from ${sessions} s where ${isSession} and (not (${isIntact} and ${hasCursor(prefix)}) or ${isEmptied}))`,
     // A cleanup issues a version, which is only safe once a heartbeat has noticed any restart of the server. After a
     // pause, it also leaves the next heartbeat a chance to save the node's own session.
-    cleanup: separatesCleanup
-      ? `select ${prefix}tsunagi_cleanup_v4($1, $5, $6, $7) from ${oneRow} where ${canCall} and exists (
+    cleanup: `select ${prefix}tsunagi_cleanup_v4($1, $5, $6, $7) from ${oneRow} where ${canCall} and exists (
         select from ${sessions} s where ${isSession} and s.heartbeat >= $4 and is_live and deadline > ${NOW}
-          and server_start = pg_postmaster_start_time())`
-      : undefined,
-    commit: isParallel
-      ? `select reply, channels::text, sessions::text${readsBack ? ', pollers' : ''} from ${prefix}tsunagi_apply_${version}(
-        case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${constants})`
-      : `select ${prefix}tsunagi_commit($1, $2, $3, $6, $7::text::${prefix}tsunagi_step[], $8, $9)
-        from ${oneRow} where ${canCall} and exists (select from ${sessions} s where ${isSession} and ${isIntact})`,
+          and server_start = pg_postmaster_start_time())`,
+    commit: `select reply, channels::text, sessions::text, pollers from ${prefix}tsunagi_apply_v5(
+        case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${constants})`,
     notify: 'select pg_notify(channel, id) from unnest($1::text::text[], $2::text::text[]) woken (channel, id)',
-    commitAndNotify: isParallel
-      ? `call ${prefix}tsunagi_commit_${version}($1, $2, $3, $4, $5, $6, $7, $8, $9, ${constants},
+    commitAndNotify: `call ${prefix}tsunagi_commit_v5($1, $2, $3, $4, $5, $6, $7, $8, $9, ${constants},
         case when current_setting('statement_timeout')::integer = 0 and ${limitsWaits} then ${searchPath} end,
-        ${readsBack ? '$10, $11, null, null, null' : 'null'})`
-      : undefined,
+        $10, $11, null, null, null)`,
     awaitRows: (store, ids) => `do ${literal(awaitRowsBlock(entries, limitsWaits, store, ids))}`,
     singlePut: `
       with claimed as (
@@ -172,9 +159,7 @@ export function createStatements(installation: Installation, lockTimeout: string
       on conflict (store, id) do update set version = excluded.version, value = excluded.value,
         stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = null
       returning version`,
-    changes: isParallel
-      ? `select c.* from ${oneRow}, ${prefix}tsunagi_changes_v2(case when ${canCall} then $1::text end, $2, $3, $4, $5, $6, $7) c`
-      : pageRows(prefix, pageEnd(prefix), `${isSameTable} and ${hasLastCommit}`),
+    changes: `select c.* from ${oneRow}, ${prefix}tsunagi_changes_v2(case when ${canCall} then $1::text end, $2, $3, $4, $5, $6, $7) c`,
     // Without current statistics, `id = any($2)` would scan the whole store. The limit keeps each key a separate lookup.
     // The subquery hides the array's length, or the server would plan the statement again for every short array.
     get: `

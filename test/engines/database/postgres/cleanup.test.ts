@@ -121,15 +121,7 @@ describeServer(POSTGRES, 'a cleanup', (server) => {
   })
 
   /** The calls run in open transactions, which decides the race between a late renewal and the session's expiry. */
-  const EXPIRERS = {
-    'a cleanup': (store: string) => `select tsunagi_cleanup_v4('${store}', 0, 0, 0)`,
-    "0.7.0's heartbeat": (store: string) => `select tsunagi_heartbeat_v3('${store}', 2, 9, null, 60000, 0, '{}', 0)`,
-  }
-  const races = Object.entries(EXPIRERS).flatMap(([name, expire]) =>
-    ['renewal', 'expiry'].map((first) => ({ name, expire, first })),
-  )
-
-  it.for(races)('either renews or expires a session with $name, if the $first is first', async ({ expire, first }) => {
+  it.for(['renewal', 'expiry'])('either renews or expires a session, if the %s is first', async (first) => {
     await using sql = connect(server().url)
     await using other = connect(server().url)
     await using _installer = await readyStores(engines(1))
@@ -140,7 +132,8 @@ describeServer(POSTGRES, 'a cleanup', (server) => {
     await sql`insert into tsunagi_entries (store, id, version, value, owner) values (${store}, 'lock', 1, '1', 1)`
     await sql`update tsunagi_sessions set deadline = 1 where store = ${store} and id = 1`
 
-    const [early, late] = first === 'renewal' ? [heartbeat(1, 2), expire(store)] : [expire(store), heartbeat(1, 2)]
+    const cleanup = `select tsunagi_cleanup_v4('${store}', 0, 0, 0)`
+    const [early, late] = first === 'renewal' ? [heartbeat(1, 2), cleanup] : [cleanup, heartbeat(1, 2)]
     const { outcome } = await sql.begin(async (transaction) => {
       await transaction.unsafe(early)
       const outcome = other.unsafe(late).then(

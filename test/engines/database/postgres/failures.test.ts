@@ -17,8 +17,8 @@ describe("PostgreSQL's errors", () => {
   })
 
   it.each([
-    ['before', 'PL/pgSQL function tsunagi_apply_v3(text) line 9 at SQL statement', 'refused'],
-    ['after', 'PL/pgSQL function tsunagi_commit_v3(text) line 12 at assignment', 'busy'],
+    ['before', 'PL/pgSQL function tsunagi_apply_v5(text) line 9 at SQL statement', 'refused'],
+    ['after', 'PL/pgSQL function tsunagi_commit_v5(text) line 12 at assignment', 'busy'],
   ])('tells that a full disk has stopped the procedure %s its commit', (_, where, failure) => {
     const error = Object.assign(errorOf('53100', 'ERROR'), { where, isFromProcedure: true })
 

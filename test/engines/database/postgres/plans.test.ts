@@ -10,10 +10,7 @@ import { describeServer, POSTGRES, readyStores } from '../servers.ts'
 async function statementsFor(sql: ReservedSql) {
   const [installation] = await sql<[{ schema: string; entriesOid: number }]>`
       select relnamespace::regnamespace as schema, oid as "entriesOid" from pg_class where relname = 'tsunagi_entries'`
-  return createStatements(
-    { ...installation, isParallel: true, avoidsLockedRows: true, separatesCleanup: true, readsBack: true },
-    undefined,
-  )
+  return createStatements(installation, undefined)
 }
 
 describeServer(POSTGRES, 'query plans', (server) => {

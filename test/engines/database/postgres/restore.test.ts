@@ -2,13 +2,12 @@
 import { execFile, execFileSync } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, it, vi } from 'vitest'
-import { postgres } from '../../../../src/engines/database/postgres/index.ts'
 import { setupSql } from '../../../../src/engines/database/postgres/schema.ts'
 import type { Store } from '../../../../src/store/index.ts'
 import { aborted } from '../../../../src/store/locks/roles.ts'
 import { PostgresServer } from '../../../support/postgres-server.ts'
 import { connect, countStart, createOwnedDatabase, startStore } from '../postgres-admin.ts'
-import { describeServer, holdLock, POSTGRES, QUIET, readyStores } from '../servers.ts'
+import { describeServer, holdLock, POSTGRES } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
 const STRICT = { consistent: 'strict', timeout: 60_000 } as const
@@ -28,12 +27,10 @@ async function expectBlocked(store: Store, reason: RegExp): Promise<void> {
 }
 
 describeServer(POSTGRES, 'a rewind', (server) => {
-  it.for(['current', '0.4.0'])('by pg_restore is detected with the %s functions', async (functions) => {
+  it('by pg_restore is detected', async () => {
     await using db = await createOwnedDatabase(server())
     await using owner = await startStore(db.url)
-    await db.sql.unsafe(`grant usage on schema tsunagi to ${db.app}; grant usage on tsunagi.tsunagi_versions to ${db.app};
-      grant all on all tables in schema tsunagi to ${db.app}; revoke all on tsunagi.tsunagi_receipts from ${db.app}`)
-    await using node = await startStore(functions === 'current' ? db.url : db.appUrl)
+    await using node = await startStore(db.url)
     await node.store.put('price', 'saved')
     const backup = dump(db.url)
     await node.store.put('price', 'lost')
@@ -57,19 +54,19 @@ describeServer(POSTGRES, 'a rewind', (server) => {
     expect(await node.store.get('starts', STRICT)).toBe(1)
   })
 
-  it('to a dump that lacks the newest functions fails no later write if the schema was dropped', async () => {
+  it('to a dump that lacks the newest functions blocks writes until another node has started', async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
     await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
     const backup = dump(db.url)
-    // No heartbeat may notice the restore before the write does.
-    await using nodes = await readyStores([postgres(db.url)], QUIET)
-    const [store] = nodes.stores
-    await store.put('count', 10)
+    await using node = await startStore(db.url)
+    await node.store.put('starts', 10)
 
-    await db.sql`drop schema tsunagi cascade`
+    await db.sql.unsafe('lock tsunagi.tsunagi_entries; drop schema tsunagi cascade')
     await restore(db.url, backup, '--single-transaction')
-    expect(await store.increment('count')).toBe(1)
+    await expectBlocked(node.store, /lacks tsunagi_apply_v5.*restart a node/)
+    expect((await countStart(db.url)).count).toBe(2)
+    expect(await node.store.get('starts', STRICT)).toBe(2)
   })
 
   it('is not disturbed by running nodes while the restore is incomplete', async () => {
@@ -96,7 +93,7 @@ describeServer(POSTGRES, 'a rewind', (server) => {
       const waiting = () => db.sql`select from pg_locks where not granted and mode = 'RowExclusiveLock'`
       await expect.poll(waiting, EVENTUALLY).toHaveLength(1)
       await transaction.unsafe(
-        `drop routine tsunagi.tsunagi_apply_v3, tsunagi.tsunagi_commit_v3; ${setupSql('tsunagi')}`,
+        `drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5; ${setupSql('tsunagi')}`,
       )
       return { put }
     })

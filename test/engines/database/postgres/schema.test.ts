@@ -2,9 +2,11 @@
 import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { runCommand } from '../../../cli/support.ts'
-import { connect, countStart, createOwnedDatabase, startStore } from '../postgres-admin.ts'
+import { connect, countStart, createOwnedDatabase } from '../postgres-admin.ts'
 import { describeServer, POSTGRES } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
+
+const refusal = (message: RegExp) => ({ code: 'ERR_STORE_REFUSED', message: expect.stringMatching(message) })
 
 describeServer(POSTGRES, 'an installation', (server) => {
   it('gets its own schema, which other roles can use only after a grant', async () => {
@@ -16,7 +18,7 @@ describeServer(POSTGRES, 'an installation', (server) => {
 
     await expect(countStart(db.appUrl)).rejects.toThrow(`tsunagi store schema --schema tsunagi --role ${db.app}`)
     await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
-    expect(await countStart(db.appUrl)).toEqual({ count: 4, logs: expect.not.stringContaining('slower') })
+    expect(await countStart(db.appUrl)).toEqual({ count: 4, logs: expect.not.stringContaining('error:') })
     expect(await db.schemas()).toEqual(['tsunagi'])
   })
 
@@ -53,46 +55,49 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect(spawnSync('psql', [db.url], { input, encoding: 'utf8' })).toMatchObject({ status: 0, stderr: '' })
   })
 
-  it('cleans up in the heartbeat without the separate function, until a role that may add them starts', async () => {
-    await using db = await createOwnedDatabase(server())
-    await countStart(db.url)
-    await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
-    await db.sql`drop routine tsunagi.tsunagi_heartbeat_v4, tsunagi.tsunagi_cleanup_v4`
-
-    await using limited = await startStore(db.appUrl)
-    expect(limited.logs.join()).toMatch(/functions of 0\.7\.0.*tsunagi store schema/)
-    await limited.store.put('k', 1, { ttl: 1 })
-    await expect.poll(() => db.sql`select from tsunagi.tsunagi_entries where id = 'k'`, EVENTUALLY).toHaveLength(0)
-
-    await countStart(db.url)
-    expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.7.0') })
-  })
-
-  it.for([
-    ...['P0001', 'XX000', '25006', '57014'].map((code) => `raise sqlstate '${code}'`),
-    'perform pg_terminate_backend(pg_backend_pid()), pg_sleep(1)',
-  ])('works without the newest functions if a trigger runs %s', async (guard) => {
+  it('names the remedy if a trigger forbids its upgrade', async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
     await using admin = connect(db.adminUrl)
     await admin.unsafe(`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5;
-      create function forbid() returns event_trigger language plpgsql as $$ begin ${guard}; end $$;
+      create function forbid() returns event_trigger language plpgsql as $$ begin raise 'frozen'; end $$;
       create event trigger guard on ddl_command_start execute function forbid()`)
 
-    expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
+    await expect(countStart(db.url)).rejects.toMatchObject(refusal(/\(frozen\).*tsunagi store schema/))
   })
 
-  it('works without the newest functions while the transaction that adds them is open', async () => {
+  it('names the remedy if the role may not call a routine', async () => {
+    await using db = await createOwnedDatabase(server())
+    const { text: setup } = await runCommand(['store', 'schema', '--role', db.app])
+    await db.sql.unsafe(`${setup}; revoke all on routine tsunagi.tsunagi_commit_v5 from public, ${db.app}`)
+
+    await expect(countStart(db.appUrl)).rejects.toMatchObject(refusal(/tsunagi_commit_v5.*tsunagi store schema/))
+    await db.sql.unsafe(setup)
+    expect((await countStart(db.appUrl)).count).toBe(1)
+  })
+
+  it("waits for an administrator's open upgrade", async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
     await db.sql`drop routine tsunagi.tsunagi_apply_v5, tsunagi.tsunagi_commit_v5`
     const { text } = await runCommand(['store', 'schema'])
 
-    await db.sql.begin(async (migration) => {
+    const { starting } = await db.sql.begin(async (migration) => {
       await migration.unsafe(text)
-      expect(await countStart(db.url)).toEqual({ count: 2, logs: expect.stringContaining('tsunagi store schema') })
+      const starting = countStart(db.url)
+      await expect.poll(() => db.sql`select from pg_locks where not granted`, EVENTUALLY).toHaveLength(1)
+      return { starting }
     })
-    expect(await countStart(db.url)).toEqual({ count: 3, logs: expect.not.stringContaining('tsunagi store schema') })
+    expect((await starting).count).toBe(2)
+  })
+
+  it("stays in use when a schema with the role's name appears ahead of public", async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql`create schema authorization current_user`
+
+    expect((await countStart(db.url)).count).toBe(2)
+    expect(await db.schemas()).toEqual(['tsunagi'])
   })
 
   it('goes into the current schema, with a warning, if the role cannot create another', async () => {
@@ -128,17 +133,6 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect(await countStart(staging, { schema: 'tsunagi' })).toEqual({ count: 4, logs: quiet })
     expect(await countStart(staging, { schema: 'staging' })).toEqual({ count: 1, logs: quiet })
     expect(await countStart(staging)).toEqual({ count: 2, logs: quiet })
-  })
-
-  it('works without the functions of 0.6.0, until a role that may add them starts', async () => {
-    await using db = await createOwnedDatabase(server())
-    await countStart(db.url)
-    await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
-    await db.sql`drop routine tsunagi.tsunagi_apply_v3, tsunagi.tsunagi_commit_v3, tsunagi.tsunagi_heartbeat_v3`
-
-    expect(await countStart(db.appUrl)).toEqual({ count: 2, logs: expect.stringContaining('functions of 0.5.0') })
-    expect((await countStart(db.url)).logs).not.toContain('error:')
-    expect(await countStart(db.appUrl)).toEqual({ count: 4, logs: expect.not.stringContaining('0.5.0') })
   })
 
   it.for([
