@@ -33,7 +33,7 @@ export const OPTIONAL_PACKAGES: Readonly<Record<string, SupportedVersions>> = {
   ioredis: { oldest: '5.3.0', newest: 6 },
   keyv: { oldest: '4.2.0', newest: 6 },
   'node-cron': { oldest: '4.4.1', newest: 4 },
-  postgres: { oldest: '3.4.0', newest: 4 },
+  postgres: { oldest: '4.2.0', newest: 4 },
   'rate-limiter-flexible': { oldest: '2.0.0', newest: 11, uses: 'RateLimiterRedis' },
   'socket.io-adapter': { oldest: '2.5.4', newest: 2, uses: 'MessageType' },
 }
@@ -81,9 +81,9 @@ export function checkPackage(name: string, adapter: string): void {
   checkVersion(name, adapter, installedVersions(name))
 }
 
-/** Returns the version of a package that Tsunagi itself loads. Undefined if none is found, as in a bundle. */
-export function installedVersion(name: string): string | undefined {
-  return installedVersions(name)[0]
+/** The error for a package that turns out to be too old once it is loaded. A bundle has no version to check beforehand. */
+export function outdatedPackageError(name: string, feature: string): TsunagiError {
+  return packageError(name, `${feature} needs ${name} ${OPTIONAL_PACKAGES[name]?.oldest} or newer`)
 }
 
 /** @param versions the versions of the installed copies that could be used. If empty, nothing is checked */

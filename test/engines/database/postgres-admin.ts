@@ -1,24 +1,13 @@
 import client from 'postgres'
-import { afterAll, beforeAll, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { type PostgresStoreOptions, postgres } from '../../../src/engines/database/postgres/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { describeRelease, requireReleased } from '../../released/build.ts'
 import { createDatabase } from '../../support/store-server.ts'
 import type { TestServer } from './servers.ts'
 
 export function connect(url: string) {
   const sql = client(url, { max: 2, fetch_types: false, onnotice() {} })
   return Object.assign(sql, { [Symbol.asyncDispose]: () => sql.end({ timeout: 0 }) })
-}
-
-/** Describes tests in which nodes load version 3 of the `postgres` package, which 0.4.0 has installed. */
-export function describeClientVersion3(body: () => void): void {
-  describeRelease('0.4.0', 'with version 3 of the client', () => {
-    beforeAll(() => void vi.doMock('postgres', () => ({ default: requireReleased('postgres', '0.4.0') })))
-    afterAll(() => void vi.doUnmock('postgres'))
-    body()
-  })
 }
 
 /**

@@ -12,7 +12,7 @@ import { type Store, storeInternals } from '../../../src/store/store.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
-import { connect, createOwnedDatabase, describeClientVersion3 } from './postgres-admin.ts'
+import { connect, createOwnedDatabase } from './postgres-admin.ts'
 import { connectionOf, describeServer, POSTGRES, QUIET, REDIS, readyStores, sessionOf } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
 
@@ -288,19 +288,6 @@ describeServer(POSTGRES, 'a read-back', (server) => {
       await using pooler = await startPgBouncer(server().port)
       const measuring = measure(pooler.url).finally(() => sql`alter role current_user reset statement_timeout`)
       expect(await measuring).toMatchObject({ write: 2, read: 1 })
-    })
-
-    describeClientVersion3(() => {
-      it('takes no round trip of its own, but each statement takes two', async () => {
-        await using pooler = await startPgBouncer(server().port)
-        expect(await measure(pooler.url)).toMatchObject({ write: 2, read: 2 })
-      })
-    })
-  })
-
-  describeClientVersion3(() => {
-    it('takes no round trip of its own', async () => {
-      expect(await measure(server().url, 1)).toMatchObject({ write: 1, read: 1 })
     })
   })
 })

@@ -25,14 +25,6 @@ const INSECURE_SERVER = /CERT|^UNABLE_TO_VERIFY|^(SSL_NOT_SUPPORTED|AUTH_METHOD_
 /** PgBouncer reports all its errors as `08P01`, so only the message shows that it has rejected the URL. */
 const POOLER_REFUSAL = /^([\w ]+ authentication failed|no such (user|database)|unsupported startup parameter)/
 
-/** The messages with which PgBouncer and Supavisor turn a client away. They have no SQLSTATE of their own. */
-const POOLER_IS_FULL = /no more connections allowed|max client(s| connections) reached/i
-
-/** Whether the server or its pooler has refused a connection, because it has too many. */
-export function isConnectionLimit({ code, message }: PostgresError): boolean {
-  return code === '53300' || ((code === '08P01' || code === 'XX000') && POOLER_IS_FULL.test(message))
-}
-
 /** See `Driver.classify`. */
 export function classifyError(error: unknown, step: RequestStep): Failure {
   const { code, message, severity, where, isFromProcedure } = ((error as Error).cause ?? error) as PostgresError

@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { postgres } from '../../../../src/engines/database/postgres/index.ts'
 import { startCluster } from '../../../../src/testing/cluster.ts'
-import { connect, createOwnedDatabase, describeClientVersion3 } from '../postgres-admin.ts'
+import { connect, createOwnedDatabase } from '../postgres-admin.ts'
 import { connectionOf, describeServer, POSTGRES, QUIET, readyStores } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
@@ -35,32 +35,25 @@ describeServer(POSTGRES, 'a server at its connection limit', (server) => {
     expect(await store.get('k')).toBe(2)
   })
 
-  function keepsWorking(warnings: readonly unknown[]): void {
-    it('lets a node keep the connections that it has, and open the others once there is room', async () => {
-      await using database = await createOwnedDatabase(server())
-      await using admin = connect(server().url)
-      const role = new URL(database.url).username
-      const countBackends = async () => (await admin`select from pg_stat_activity where usename = ${role}`).length
-      await limitConnections(database.url, 2)
-      const engine = postgres(database.url)
-      await using nodes = await readyStores([engine], QUIET)
-      const connection = connectionOf(nodes.stores[0])
-      const stores = [...'abcd'].map((name) => nodes.cluster.nodes[0].store({ name, engine, ...QUIET }))
-      const incrementAll = () => Promise.all(stores.map((store) => store.increment('n')))
+  it('lets a node keep the connections that it has, and open the others once there is room', async () => {
+    await using database = await createOwnedDatabase(server())
+    await using admin = connect(server().url)
+    const role = new URL(database.url).username
+    const countBackends = async () => (await admin`select from pg_stat_activity where usename = ${role}`).length
+    await limitConnections(database.url, 2)
+    const engine = postgres(database.url)
+    await using nodes = await readyStores([engine], QUIET)
+    const connection = connectionOf(nodes.stores[0])
+    const stores = [...'abcd'].map((name) => nodes.cluster.nodes[0].store({ name, engine, ...QUIET }))
+    const incrementAll = () => Promise.all(stores.map((store) => store.increment('n')))
 
-      for (let i = 1; i <= 10; i++) expect(await incrementAll()).toEqual([i, i, i, i])
-      expect(nodes.warnings.filter((text) => !text.includes('fsync') && !text.includes('synchronous_commit'))).toEqual(
-        warnings,
-      )
+    for (let i = 1; i <= 10; i++) expect(await incrementAll()).toEqual([i, i, i, i])
+    expect(nodes.warnings.filter((text) => !text.includes('fsync') && !text.includes('synchronous_commit'))).toEqual([])
 
-      await limitConnections(database.url, 4)
-      await vi.waitUntil(async () => (await incrementAll().then(countBackends)) === 4, EVENTUALLY)
-      expect(connectionOf(nodes.stores[0])).toBe(connection)
-    })
-  }
-
-  keepsWorking([])
-  describeClientVersion3(() => keepsWorking([expect.stringMatching(/too many connections.*lower poolSize/)]))
+    await limitConnections(database.url, 4)
+    await vi.waitUntil(async () => (await incrementAll().then(countBackends)) === 4, EVENTUALLY)
+    expect(connectionOf(nodes.stores[0])).toBe(connection)
+  })
 
   it('lets a node keep its first connection while it waits for the second', async () => {
     await using database = await createOwnedDatabase(server())

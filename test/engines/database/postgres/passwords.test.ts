@@ -8,7 +8,6 @@ import { inspect } from 'node:util'
 import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base'
 import { afterAll, beforeAll, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock } from '../../../../src/base/clock.ts'
-import { isOlder } from '../../../../src/base/optional-package.ts'
 import { postgres as discovery } from '../../../../src/cluster/strategies/postgres.ts'
 import { openNotifyClient } from '../../../../src/cluster/strategies/postgres-client.ts'
 import { readDatabase } from '../../../../src/cluster/strategies/postgres-database.ts'
@@ -26,7 +25,7 @@ import { useTestClient } from '../../../support/test-clients.ts'
 import { connect } from '../postgres-admin.ts'
 import { describeServer, POSTGRES } from '../servers.ts'
 
-const version = useTestClient('postgres')
+useTestClient('postgres')
 
 /** Every password starts with this. */
 const SECRET = 's3cr3t'
@@ -166,8 +165,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
     await logs('the password function did not return within 4000 ms')
   })
 
-  // Older versions never listen again, which the node warns of.
-  it.skipIf(isOlder(version, '3.4.4'))('listens again after failing for that connection alone', async () => {
+  it('listens again after failing for that connection alone', async () => {
     const { start, logs } = await openCluster()
     const store = open(await start('a'), postgres(url, { password, poolSize: 1 }))
     await store.ready(PATIENTLY)
@@ -228,17 +226,6 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
 
     given = current
     await vi.waitFor(() => store.put('a', 1), PATIENTLY)
-  })
-
-  // Version 4 leaves the statement to a connection that is already open.
-  it.runIf(isOlder(version, '4.0.0'))('links to the manual if only a further connection is refused', async () => {
-    const fixed = current
-    const store = open(await (await openCluster()).start('a'), postgres(url, { password: () => fixed, poolSize: 20 }))
-    await store.ready(PATIENTLY)
-    await rotate()
-    const results = await Promise.allSettled(Array.from({ length: 20 }, () => store.count()))
-    const error = results.find((it) => it.status === 'rejected')?.reason as Error
-    expect(error.message.split(MANUAL)).toEqual([expect.stringContaining('authentication failed'), ''])
   })
 
   it.for<[string, string, () => unknown]>([
