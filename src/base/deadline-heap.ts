@@ -49,11 +49,6 @@ export class DeadlineHeap<Item extends Deadline> {
     }
   }
 
-  clear(): void {
-    this.#unchecked = new TinyQueue<Item>([], byDeadline)
-    this.#checked = new TinyQueue<Item>([], byDeadline)
-  }
-
   #earliest(): TinyQueue<Item> {
     const [unchecked, checked] = [this.#unchecked.peek(), this.#checked.peek()]
     return unchecked !== undefined && (checked === undefined || unchecked.at <= checked.at)
