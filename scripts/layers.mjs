@@ -74,7 +74,11 @@ const LAYERS = {
       'graphql-subscriptions',
     ],
   },
-  'adapters/bullmq': { layers: ['base', TERM, 'start'], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
+  'adapters/bullmq': {
+    layers: ['base', TERM, 'start'],
+    files: [...PUBLIC_ENTRIES, 'store/services/reply-wrappers.ts'],
+    packages: ['bullmq'],
+  },
   testing: { layers: [...CORE, 'actors', 'observe', 'start'], files: ['index.ts'] },
   config: { layers: ['base', TERM, 'cluster', 'start'], files: ['index.ts'] },
   cli: {

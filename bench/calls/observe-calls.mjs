@@ -3,7 +3,7 @@
  * calls with monitoring switched off and on in turn, so that the machine's load and the JIT affect all modes alike.
  * Each side reads the clock at the end of a call even while monitoring is off, so that cost is not included.
  */
-import { openDashboard, openObservatory } from '../../dist/observe/index.js'
+import { openObservatory } from '../../dist/observe/index.js'
 import { startCluster } from '../../dist/testing/index.js'
 
 const BUDGET = 0.03
@@ -18,15 +18,14 @@ const MODES = ['off', 'default', 'scraped and watched']
 
 /** @param {number} rounds */
 export async function measureCalls(rounds) {
-  const cluster = await startCluster(2)
+  const cluster = await startCluster(2, { dashboard: { port: 0, processMetrics: false } })
   const [caller, provider] = cluster.nodes
   const bench = { echo: async (/** @type {unknown} */ value) => value }
   provider.expose({ bench })
   await provider.start({ handleCall: (request) => request }, { name: 'echo' })
 
   for (const node of cluster.nodes) {
-    const dashboard = await openDashboard(node, { processMetrics: false })
-    await (await fetch(`${dashboard.url}metrics`)).text()
+    await (await fetch(`${node.dashboard?.url}metrics`)).text()
   }
   openObservatory(caller).follow(() => {})
 

@@ -8,10 +8,11 @@
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
+import { createServer } from 'node:http'
 import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { startNode } from '../../dist/index.js'
-import { openDashboard } from '../../dist/observe/index.js'
+import { mountDashboard } from '../../dist/observe/index.js'
 import { measureCalls } from './observe-calls.mjs'
 
 const OTHER_NODES = 19
@@ -56,11 +57,14 @@ async function measure() {
     await once(others, 'message')
     await after(3000)
     const alone = await share()
-    const dashboard = await openDashboard(node)
+    const { handler } = await mountDashboard(node, { token: false })
+    const server = createServer(handler).listen(0, '127.0.0.1').unref()
+    await once(server, 'listening')
+    const address = /** @type {import('node:net').AddressInfo} */ (server.address())
     await after(5000)
     const unwatched = await share()
     const what = SECTIONS === undefined ? '' : `?sections=${SECTIONS}`
-    others.send({ url: `${dashboard.url}api/events${what}`, count: 5 })
+    others.send({ url: `http://127.0.0.1:${address.port}/api/events${what}`, count: 5 })
     await once(others, 'message')
     await after(3000)
     const watched = await share()

@@ -13,14 +13,11 @@ import type { ObservedNode } from './report/observed-node.ts'
 import type { Observatory } from './schema/observatory.ts'
 
 /**
- * Opens a dashboard of the whole cluster with its own server, as `startNode({ dashboard })` does. It closes with the
+ * Opens a dashboard of the whole cluster with its own server, for `startNode({ dashboard })`. It closes with the
  * node.
  *
  * @param node returned by `startNode`, with or without `await`
  * @throws OptionError; TsunagiError `ERR_LISTEN` if the port is in use
- * @example
- * const dashboard = await openDashboard(node, { port: 4040 })
- * console.log(dashboard.url)
  */
 export function openDashboard(
   node: ObservedNode | Promise<ObservedNode>,

@@ -7,76 +7,20 @@ export type {
   Tracing,
 } from '../erlang/process/call-trace.ts'
 export { type ObservatoryOptions, openObservatory } from './cluster-observatory.ts'
-export { mountDashboard, openDashboard } from './dashboard.ts'
+export { mountDashboard } from './dashboard.ts'
 export type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 export type { DashboardAccess, DashboardOptions, MountOptions, OpenEndpoint } from './http/dashboard-options.ts'
 export { type OpenTelemetryOptions, openTelemetry } from './open-telemetry.ts'
 export type { ObservedNode } from './report/observed-node.ts'
-export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './schema/actors-view.ts'
-export type { CallLoad, CallsView, ModuleView, ResponseView } from './schema/calls-view.ts'
 export type {
   Action,
   ActionResult,
-  ActorView,
-  ChildView,
-  KeyView,
-  LockView,
   Observatory,
   Page,
   PageOf,
   PageQuery,
   SearchHit,
-  SupervisorView,
   TailMessage,
   Update,
 } from './schema/observatory.ts'
-export type {
-  Busiest,
-  CertificateView,
-  ChartColumn,
-  ChartNode,
-  ChartsView,
-  DiscoveryView,
-  EventKind,
-  EventLoop,
-  FunctionView,
-  Level,
-  LinkError,
-  LinksView,
-  LinkTls,
-  LinkView,
-  MatrixCell,
-  MatrixRow,
-  MatrixView,
-  Metric,
-  NodeAnswer,
-  NodeMemory,
-  NodeProcesses,
-  NodesView,
-  NodeView,
-  Notice,
-  OddPair,
-  Overview,
-  Problem,
-  ProblemKind,
-  ProcessesView,
-  ProcessView,
-  PubSubNode,
-  PubSubsView,
-  PubSubView,
-  QueueView,
-  Rtt,
-  Runtime,
-  SectionName,
-  StoreNode,
-  StoresView,
-  StoreView,
-  SupplyView,
-  TimelineEvent,
-  TimelineView,
-  TopicView,
-  TopologyView,
-  Traffic,
-  Verdict,
-  View,
-} from './schema/view.ts'
+export type { Level, Notice, Problem, ProblemKind, SectionName, Verdict, View } from './schema/view.ts'

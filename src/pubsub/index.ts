@@ -1,4 +1,4 @@
-export { type Broadcast, makeBroadcast, readBroadcast } from './channel-broadcast.ts'
+export { type Broadcast, readBroadcast } from './channel-broadcast.ts'
 export {
   type Delivery,
   type Dispatcher,
@@ -12,15 +12,9 @@ export { type MeshOptions, mesh } from './embedded/embedded-engine.ts'
 export type {
   DropCause,
   DropDetail,
-  Engine,
   EngineCapabilities,
-  EngineContext,
   EngineFactory,
-  Incoming,
-  Outgoing,
-  PubSubHost,
   ReadyOptions,
-  ResolvedPubSubOptions,
 } from './engine.ts'
 export type { PresenceHandle } from './presence/owners.ts'
 export type { Presence } from './presence/presence.ts'

@@ -1,34 +1,16 @@
 // biome-ignore lint/style/noRestrictedImports: this entry point publishes the engine, but the store does not use it.
 export { mesh } from '../engines/embedded/embedded-engine.ts'
 export type {
-  Applied,
-  Batch,
   Change,
-  Command,
   Conflict,
   Counter,
-  Delete,
   Durability,
-  EngineContext,
   EngineFactory,
-  EngineIncrementOptions,
-  EngineObserver,
-  EngineOptions,
   EngineStatus,
   Entry,
-  EntryPage,
-  KeyRange,
-  Lease,
-  LeaseOptions,
-  LeaseOutcome,
   Lifetime,
-  Put,
   ReadyOptions,
-  RemoteValues,
-  RemoteWatchOptions,
-  SessionLease,
   StoreCapabilities,
-  StoreEngine,
   SubmitOptions,
 } from './engine/engine.ts'
 export { StoreError, type StoreErrorCode } from './engine/store-error.ts'
@@ -41,7 +23,7 @@ export { Leader, type LeaderEvents, type LeaderOptions } from './locks/leader.ts
 export type { AcquiredLock } from './locks/locks.ts'
 export type { HoldOptions, LockHandle } from './locks/roles.ts'
 export { Singleton, type StartSingleton, type Stop } from './locks/singleton.ts'
-export { unchanged, withReplayToken } from './services/reply-wrappers.ts'
+export { withReplayToken } from './services/reply-wrappers.ts'
 export {
   type InlineService,
   Service,

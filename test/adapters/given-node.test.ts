@@ -24,7 +24,8 @@ import { TsunagiThrottlerStorage } from '../../src/adapters/throttler.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { diagnose } from '../../src/cluster/index.ts'
 import { startNode, type TsunagiNode } from '../../src/index.ts'
-import { mountDashboard, openDashboard, openObservatory } from '../../src/observe/index.ts'
+import { openDashboard } from '../../src/observe/dashboard.ts'
+import { mountDashboard, openObservatory } from '../../src/observe/index.ts'
 import { Cluster } from '../support/cluster.ts'
 
 /** Two nodes: one is running, and the other starts when `begin` is called. */

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor } from '../../src/index.ts'
-import { openDashboard } from '../../src/observe/index.ts'
+import { openDashboard } from '../../src/observe/dashboard.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { describeTools } from '../support/tools.ts'
 import { launchBrowser, PHONE, THEMES, Viewer, WIDE } from './viewer.ts'

@@ -8,7 +8,6 @@ import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { OPTIONAL_PACKAGES } from '../../src/base/optional-package.ts'
 import { KubeApi, pod } from '../cluster/strategies/kube-api.ts'
-import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
@@ -118,7 +117,7 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
     it.each(
       readdirSync(programs)
         .map((file) => basename(file, '.mjs'))
-        .filter((program) => !['nodes', 'engines'].includes(program)),
+        .filter((program) => program !== 'nodes'),
     )('%s', async (program) => {
       const ERL_EPMD_PORT = String(await freePort())
       expect(await run(`node ${program}.mjs`, project, { ...environment, ERL_EPMD_PORT })).not.toMatch(/Error/)
@@ -134,12 +133,10 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
       })
     }
 
-    for (const kind of [POSTGRES, REDIS]) {
-      describeServer(kind, 'its client', (server) => {
-        it('passes the engine conformance suite', { timeout: 300_000 }, async () => {
-          await run('node engines.mjs', project, { STORE_URL: server().url })
-        })
-      })
-    }
+    it('the database clients, in the engine conformance suite', { timeout: 600_000 }, async () => {
+      const vitest =
+        "npx vitest run test/engines/database/conformance -t '^(PostgreSQL|Redis):' --typecheck.enabled=false"
+      await run(vitest, top, { TSUNAGI_TEST_CLIENTS: project, TSUNAGI_OTP: 'none', TSUNAGI_TEST_REPORT: undefined })
+    })
   })
 })

@@ -8,9 +8,9 @@ import {
   type ServiceInstance,
   type ServiceState,
   type Store,
-  unchanged,
   withReplayToken,
 } from '../../store/index.ts'
+import { unchanged } from '../../store/services/reply-wrappers.ts'
 import { ClientMonitor, clientId, clientNode } from './clients.ts'
 import type { Predecessors } from './predecessors.ts'
 import { QueueMonitor } from './queue-monitor.ts'

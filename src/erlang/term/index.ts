@@ -4,8 +4,7 @@ export { type ExternalEncodeOptions, encode } from './encode.ts'
 export { equal, mapGet, mapHas } from './equal.ts'
 export { DecodeError, EncodeError, ParseError } from './errors.ts'
 export { Pid, Port, Reference } from './identifiers.ts'
-export { jsonTerm, withBuffers } from './json-values.ts'
-export { type ParseOptions, parse, parseAll } from './parser.ts'
+export { type ParseOptions, parse } from './parser.ts'
 export type { PrintOptions } from './printer.ts'
 export {
   Bitstring,

@@ -72,7 +72,7 @@ export interface DecodeOptions {
 export interface EncodeOptions {
   /**
    * `'terms'` (default): a value that cannot be sent, such as a class instance, is rejected; `'json'`: every value is
-   * first converted with `jsonTerm` from `tsunagi/term`.
+   * first converted as for `JSON.stringify`.
    */
   readonly values?: 'terms' | 'json'
   /** The keys of plain objects become `'atoms'` (default) or `'strings'` (binaries). Elixir structs keep atoms. */

@@ -4,9 +4,13 @@ import { beforeAll, expect, it } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
-import { storeEngineChecks } from '../../../src/testing/store-engine-checks.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { storeEngineChecks } from '../../support/conformance/store-engine-checks.ts'
+import { useTestClient } from '../../support/test-clients.ts'
 import { describeServer, POSTGRES, REDIS, REDIS_CLUSTER, VALKEY, VALKEY_CLUSTER } from './servers.ts'
+
+useTestClient('postgres')
+useTestClient('ioredis')
 
 /** The checks all use the same store names, so each fixture renames them on the shared server. */
 function isolated(engine: EngineFactory): EngineFactory {

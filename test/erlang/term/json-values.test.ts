@@ -1,7 +1,8 @@
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { atom, encode, Float, jsonTerm, Pid, tuple, withBuffers } from '../../../src/erlang/term/index.ts'
+import { atom, encode, Float, Pid, tuple } from '../../../src/erlang/term/index.ts'
+import { jsonTerm, withBuffers } from '../../../src/erlang/term/json-values.ts'
 
 it('converts any value the same way as JSON', () => {
   const values = fc.anything({

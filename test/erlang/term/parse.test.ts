@@ -15,12 +15,12 @@ import {
   Pid,
   Port,
   parse,
-  parseAll,
   print,
   Reference,
   type Term,
   tuple,
 } from '../../../src/erlang/term/index.ts'
+import { parseAll } from '../../../src/erlang/term/parser.ts'
 
 const bytes = (...values: number[]) => Uint8Array.from(values)
 

@@ -1,8 +1,8 @@
 /** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { mesh } from '../../../src/pubsub/index.ts'
-import { pubsubEngineChecks } from '../../../src/testing/pubsub-engine-checks.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { pubsubEngineChecks } from '../../support/conformance/pubsub-engine-checks.ts'
 
 describe('the mesh engine conformance checks', () => {
   const checks = pubsubEngineChecks(async () => {

@@ -12,7 +12,7 @@ import type { Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { Computations } from '../../../src/store/values/computations.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { HeldComputation } from '../../../src/testing/store-checks/trial.ts'
+import { HeldComputation } from '../../support/conformance/store-checks/trial.ts'
 import { describeEveryEngine, type OpenStores } from '../every-engine.ts'
 
 const STRICT = { consistent: 'strict' } as const

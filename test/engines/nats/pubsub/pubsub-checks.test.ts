@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
 import { nats } from '../../../../src/engines/nats/pubsub/index.ts'
-import { pubsubEngineChecks } from '../../../../src/testing/pubsub-engine-checks.ts'
 import { Cluster } from '../../../support/cluster.ts'
+import { pubsubEngineChecks } from '../../../support/conformance/pubsub-engine-checks.ts'
 import { NatsServer } from '../../../support/nats-server.ts'
 import { describeTools } from '../../../support/tools.ts'
 

@@ -1,9 +1,9 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
-import type { Term } from '../../erlang/term/index.ts'
-import type { Durability } from '../../store/engine/engine.ts'
-import type { Store } from '../../store/store.ts'
-import type { StoreOptions } from '../../store/store-options.ts'
-import type { Expectation } from '../conformance.ts'
+import type { Term } from '../../../../src/erlang/term/index.ts'
+import type { Durability } from '../../../../src/store/engine/engine.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import type { StoreOptions } from '../../../../src/store/store-options.ts'
+import type { Expectation } from '../../../../src/testing/conformance.ts'
 
 import { HeldComputation, keepSettings, never, type StoreTrial, summarize, until, wait } from './trial.ts'
 

@@ -1,21 +1,17 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import { atom, Float, type Pid, type Term } from '../erlang/term/index.ts'
-import type { EngineFactory } from '../pubsub/engine.ts'
-import type { PubSub } from '../pubsub/pubsub.ts'
-import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
-import type { Subscription } from '../pubsub/subscription.ts'
+import { atom, Float, type Pid, type Term } from '../../../src/erlang/term/index.ts'
+import type { EngineFactory } from '../../../src/pubsub/engine.ts'
+import type { PubSub } from '../../../src/pubsub/pubsub.ts'
+import type { PubSubOptions } from '../../../src/pubsub/pubsub-options.ts'
+import type { Subscription } from '../../../src/pubsub/subscription.ts'
 import {
-  assertSameTerm,
   CHECK_TIMEOUT_MS,
   type ConformanceCheck,
   conformanceChecks,
-  EngineTrial,
-  type EngineUnderTest,
   type Expectation,
-  NOT_A_TERM,
-  TERMS,
   withCheckTimeout,
-} from './conformance.ts'
+} from '../../../src/testing/conformance.ts'
+import { assertSameTerm, EngineTrial, type EngineUnderTest, NOT_A_TERM, TERMS } from './engine-trial.ts'
 
 /** A pub/sub engine and the nodes to test it on. */
 export type PubSubEngineUnderTest = EngineUnderTest<EngineFactory>

@@ -3,8 +3,8 @@ import { describe, expect, it } from 'vitest'
 import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
-import { storeEngineChecks } from '../../../src/testing/store-engine-checks.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { storeEngineChecks } from '../../support/conformance/store-engine-checks.ts'
 
 /** Three connected nodes and an engine. */
 async function world(engine: EngineFactory) {

@@ -1,6 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import type { Store } from '../../store/store.ts'
-import { assertSameTerm, type Expectation, TERMS, withCheckTimeout } from '../conformance.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import { type Expectation, withCheckTimeout } from '../../../../src/testing/conformance.ts'
+import { assertSameTerm, TERMS } from '../engine-trial.ts'
 import { HeldComputation, keepSettings, never, type StoreTrial, summarize, until, wait } from './trial.ts'
 
 const HOUR_MS = 3_600_000

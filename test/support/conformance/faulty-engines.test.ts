@@ -2,8 +2,8 @@ import { expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import type { Delete, Put } from '../../../src/store/engine/engine.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { storeEngineChecks } from '../../../src/testing/store-engine-checks.ts'
 import { MemoryCluster } from '../../store/memory-engine.ts'
+import { storeEngineChecks } from './store-engine-checks.ts'
 
 type Fault = (engine: MemoryCluster) => void
 

@@ -1,9 +1,10 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
-import { wallClock } from '../../base/timers.ts'
-import { type Term, tuple } from '../../erlang/term/index.ts'
-import type { Change } from '../../store/engine/engine.ts'
-import type { Store } from '../../store/store.ts'
-import { assertSameTerm, type Expectation, NOT_A_TERM, TERMS } from '../conformance.ts'
+import { wallClock } from '../../../../src/base/timers.ts'
+import { type Term, tuple } from '../../../../src/erlang/term/index.ts'
+import type { Change } from '../../../../src/store/engine/engine.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import type { Expectation } from '../../../../src/testing/conformance.ts'
+import { assertSameTerm, NOT_A_TERM, TERMS } from '../engine-trial.ts'
 
 import { never, type StoreTrial, until, wait } from './trial.ts'
 

@@ -1,5 +1,6 @@
-import type { EngineFactory } from '../store/engine/engine.ts'
-import { type ConformanceCheck, conformanceChecks, type EngineUnderTest } from './conformance.ts'
+import type { EngineFactory } from '../../../src/store/engine/engine.ts'
+import { type ConformanceCheck, conformanceChecks } from '../../../src/testing/conformance.ts'
+import type { EngineUnderTest } from './engine-trial.ts'
 import { ASYNC_READ_CHECKS } from './store-checks/async-read-checks.ts'
 import { COMPUTATION_CHECKS } from './store-checks/computation-checks.ts'
 import { LIFECYCLE_CHECKS } from './store-checks/lifecycle-checks.ts'
@@ -14,9 +15,8 @@ export type StoreEngineUnderTest = EngineUnderTest<EngineFactory>
 
 /**
  * Conformance checks for a store engine. `make` is called once per check. The checks cover the features that the engine
- * declares in its `capabilities`, and verify that options for undeclared features are rejected. An engine with
- * `ephemeral` is also checked for locks, leaders, singletons and services. Network partitions and
- * disk loss need separate tests.
+ * declares in its `capabilities`, and verify that options for undeclared features are rejected.
+ * Network partitions and disk loss need separate tests.
  *
  * @example describe('myEngine', () => { for (const { name, run } of storeEngineChecks(makeFixture)) it(name, run) })
  */

@@ -1,7 +1,7 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
-import { yieldToEventLoop } from '../../base/timers.ts'
-import type { Store } from '../../store/store.ts'
-import type { Expectation } from '../conformance.ts'
+import { yieldToEventLoop } from '../../../../src/base/timers.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import type { Expectation } from '../../../../src/testing/conformance.ts'
 
 import { HeldComputation, never, type StoreTrial, until, wait } from './trial.ts'
 

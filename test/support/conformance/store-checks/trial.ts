@@ -1,10 +1,11 @@
-import { addListeners } from '../../base/events.ts'
-import { deferred, until as waitUntil } from '../../base/wait.ts'
-import type { EngineFactory } from '../../store/engine/engine.ts'
-import type { Store } from '../../store/store.ts'
-import type { StoreOptions } from '../../store/store-options.ts'
-import type { StoreEvents } from '../../store/values/store-core.ts'
-import { CHECK_TIMEOUT_MS, EngineTrial, withCheckTimeout } from '../conformance.ts'
+import { addListeners } from '../../../../src/base/events.ts'
+import { deferred, until as waitUntil } from '../../../../src/base/wait.ts'
+import type { EngineFactory } from '../../../../src/store/engine/engine.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import type { StoreOptions } from '../../../../src/store/store-options.ts'
+import type { StoreEvents } from '../../../../src/store/values/store-core.ts'
+import { CHECK_TIMEOUT_MS, withCheckTimeout } from '../../../../src/testing/conformance.ts'
+import { EngineTrial } from '../engine-trial.ts'
 
 export const wait = { timeout: CHECK_TIMEOUT_MS }
 

@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
-import { deferred, until as waitUntil } from '../../base/wait.ts'
-import type { Leader } from '../../store/locks/leader.ts'
-import type { LockHandle } from '../../store/locks/roles.ts'
-import type { Store } from '../../store/store.ts'
-import { type Expectation, withCheckTimeout } from '../conformance.ts'
+import { deferred, until as waitUntil } from '../../../../src/base/wait.ts'
+import type { Leader } from '../../../../src/store/locks/leader.ts'
+import type { LockHandle } from '../../../../src/store/locks/roles.ts'
+import type { Store } from '../../../../src/store/store.ts'
+import { type Expectation, withCheckTimeout } from '../../../../src/testing/conformance.ts'
 import { keepSettings, type StoreTrial, wait } from './trial.ts'
 
 type Check = (stores: [Store, Store, Store], trial: StoreTrial) => Promise<void>
