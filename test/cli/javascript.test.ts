@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { version } from '../../src/base/version.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { waitForObservation } from '../../src/cli/wait.ts'
 import { atom, ConnectedActor, type TsunagiNode, tuple } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
-import { version } from '../../src/observe/report/version.ts'
 import { Cluster } from '../support/cluster.ts'
 import { runHere } from './support.ts'
 

@@ -8,7 +8,7 @@ export function useTestClient(name: 'postgres' | 'ioredis'): void {
   if (project === undefined) return
 
   const client = createRequire(join(project, 'package.json'))(name)
-  const load = vi.fn(() => (name === 'postgres' ? { default: client } : { Redis: client.Redis }))
+  const load = vi.fn(() => (name === 'postgres' ? { default: client.default ?? client } : { Redis: client.Redis }))
   vi.doMock(name, load)
   afterAll(() => expect(load).toHaveBeenCalled())
 }

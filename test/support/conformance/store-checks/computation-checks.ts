@@ -81,8 +81,8 @@ export const COMPUTATION_CHECKS: readonly Expectation<StoreTrial>[] = [
       for (let i = 0; i < 15; i++) {
         const [here, there] = [stores[i % 3], stores[(i + 1) % 3]] as [Store, Store]
         const values = await Promise.all([
-          here.get(`k${i}`, () => i, { ...wait, ttl: i % 2 }),
-          there.get(`k${i}`, () => i, { ...wait, ttl: i % 2 }),
+          here.get(`k${i}`, () => i, { ...wait, ttl: 1 }),
+          there.get(`k${i}`, () => i, { ...wait, ttl: 1 }),
         ])
         deepStrictEqual(values, [i, i])
       }

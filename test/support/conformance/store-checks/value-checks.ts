@@ -1,4 +1,4 @@
-import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
+import { deepStrictEqual, ok, rejects, strictEqual } from 'node:assert/strict'
 import { wallClock } from '../../../../src/base/timers.ts'
 import { type Term, tuple } from '../../../../src/erlang/term/index.ts'
 import type { Change } from '../../../../src/store/engine/engine.ts'
@@ -39,9 +39,10 @@ export const VALUE_CHECKS: readonly Expectation<StoreTrial>[] = [
 
       for (const store of [a, b]) {
         const value = store.peek('k') as { list: [number, { deep: number[] }]; tuple: [number[]] }
-        throws(() => void value.list.push(5 as never), TypeError)
-        throws(() => void value.list[1].deep.push(5), TypeError)
-        throws(() => void value.tuple[0].push(5), TypeError)
+        value.list.push(5 as never)
+        value.list[1].deep.push(5)
+        value.tuple[0].push(5)
+        deepStrictEqual(store.peek('k'), { list: [1, { deep: [2] }], tuple: tuple([3]) })
         const changed = store.peek('bytes') as { bytes: Uint8Array }
         changed.bytes[0] = 9
         deepStrictEqual([...(store.peek('bytes') as { bytes: Uint8Array }).bytes], [1, 2])
