@@ -366,6 +366,17 @@ where
   and id = $2
   and coalesce(expires_at > (date_part('epoch', clock_timestamp()) * 1000)::bigint, true);
 
+-- liveSessions
+-- Store.
+select
+  id
+from
+  "tsunagi".tsunagi_sessions
+where
+  store = $1
+  and is_live
+  and deadline > (date_part('epoch', clock_timestamp()) * 1000)::bigint;
+
 -- scanValues
 -- Store, the range of IDs, and the maximum number of rows.
 select
