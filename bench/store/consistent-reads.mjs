@@ -32,15 +32,14 @@ const VARIANTS = [
   ['Redis', 1, 'redis'],
   ['consistent, on a follower', 1, 'consistent', 'consistent'],
   ['consistent, on the loader', 0, 'consistent', 'consistent'],
-  ['strict, on a follower', 1, 'strict', 'consistent'],
-  ['strict with members, on a follower', 1, 'strictMembers', 'members'],
-  ['strict with members, on the loader', 0, 'strictMembers', 'members'],
-  ['strict with members, on a non-member', 3, 'strictMembers', 'members'],
+  ['consistent with members, on a follower', 1, 'members', 'members'],
+  ['consistent with members, on the loader', 0, 'members', 'members'],
+  ['consistent with members, on a non-member', 3, 'members', 'members'],
   ['local (`consistent: false`)', 1, 'local'],
 ]
 
 /** @typedef {{ cache: string, concurrency: number, ms: number }} Task */
-/** @typedef {{ reads: number, p50: number, p99: number, fallbacks: number }} Result */
+/** @typedef {{ reads: number, p50: number, p99: number }} Result */
 
 const { values } = parseArgs({
   options: {
@@ -72,19 +71,13 @@ async function serve({ build, name, epmdPort, redisPort }) {
     members: keyv('members', { members }),
     local: keyv('local', { consistent: false }),
   }
-  if (build === BUILDS[0]) {
-    caches.strict = keyv('consistent', { consistent: 'strict' })
-    caches.strictMembers = keyv('members', { members, consistent: 'strict' })
-  }
   await Promise.all(node.stores().map((store) => store.ready({ nodes: NAMES.length - 1, timeout: 60_000 })))
   for (const cache of Object.values(caches)) await cache.set('key', 'v'.repeat(200))
-  const fallbacks = () => node.stores().reduce((sum, { stats }) => sum + stats.fallbackReads, 0)
 
   process.on('message', async (/** @type {Task | 'cpu'} */ task) => {
     if (task === 'cpu') return void process.send?.(process.cpuUsage().user + process.cpuUsage().system)
-    const before = fallbacks()
     const result = await read(/** @type {Keyv} */ (caches[task.cache]), task)
-    process.send?.({ ...result, fallbacks: fallbacks() - before })
+    process.send?.(result)
   })
   process.send?.('ready')
 }
@@ -165,16 +158,15 @@ async function measure(ms, rounds) {
   }
 
   console.log(
-    '| Keyv `get` | Concurrency | Reads/s | p50 / p99 (µs) | CPU per read (µs) | Fallbacks | CPU relative to the last release |\n|---|--:|--:|--:|--:|--:|--:|',
+    '| Keyv `get` | Concurrency | Reads/s | p50 / p99 (µs) | CPU per read (µs) | CPU relative to the last release |\n|---|--:|--:|--:|--:|--:|',
   )
   for (const { variant, concurrency, samples } of rows) {
     const middle = (/** @type {keyof (typeof samples)[number]} */ figure) => median(samples.map((it) => it[figure]))
     const rate = Math.round((1000 * middle('reads')) / ms).toLocaleString('en')
     const latency = `${middle('p50').toFixed(0)} / ${middle('p99').toFixed(0)}`
-    const fallbacks = samples.reduce((sum, it) => sum + it.fallbacks, 0)
     const ratio = middle('ratio') === 0 ? '' : `${middle('ratio').toFixed(2)}×`
     console.log(
-      `| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), fallbacks, ratio].join(' | ')} |`,
+      `| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), ratio].join(' | ')} |`,
     )
   }
   // Before Redis stops, which its clients would report as an error.

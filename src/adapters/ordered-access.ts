@@ -1,4 +1,3 @@
-import { OptionError } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 
@@ -6,8 +5,8 @@ import type { Store, StoreOptions } from '../store/index.ts'
 export interface ConsistentStoreOptions extends StoreOptions {
   /**
    * Whether a read returns every write that was acknowledged on any process before it started, which costs a round trip
-   * to the loader. If the loader does not reply, `true` falls back to this process's copy, which can be stale, and
-   * `'strict'` fails with `ERR_TIMEOUT`. If false, reads always use that copy. Default: true, unless `lag` is set.
+   * to the loader. If the loader does not reply, the read fails with `ERR_TIMEOUT`. If false, reads use this process's
+   * copy, which can be stale. `'strict'` means the same as `true`. Default: true, unless `lag` is set.
    */
   readonly consistent?: boolean | 'strict'
 }
@@ -31,16 +30,10 @@ interface Lock {
  */
 export class OrderedAccess {
   readonly #isConsistent: boolean
-  readonly #readOptions: { readonly consistent: true | 'strict' }
   readonly #locks = new Map<string, Lock>()
 
-  /** @throws OptionError */
   constructor({ consistent, lag }: ConsistentStoreOptions) {
-    const level = consistent ?? !lag
-    if (typeof level !== 'boolean' && level !== 'strict')
-      throw new OptionError('consistent', level, "true, false or 'strict'")
-    this.#isConsistent = level !== false
-    this.#readOptions = { consistent: level || true }
+    this.#isConsistent = Boolean(consistent ?? !lag)
   }
 
   /** Calls `read` when the local copy of the key is up to date. */
@@ -49,7 +42,7 @@ export class OrderedAccess {
 
     await this.#acquire(key, 'shared')
     try {
-      await store.catchUp(this.#readOptions)
+      await store.catchUp()
       return await read()
     } finally {
       this.#release(key)
@@ -74,7 +67,7 @@ export class OrderedAccess {
 
     await this.#acquire(key, 'exclusive')
     try {
-      await store.catchUp(this.#readOptions)
+      await store.catchUp()
       return write(await read())
     } finally {
       this.#release(key)
@@ -86,7 +79,7 @@ export class OrderedAccess {
     if (!this.#isConsistent) return
 
     await Promise.all(Array.from(this.#locks.keys(), (key) => this.write(key, async () => {})))
-    await store.catchUp(this.#readOptions)
+    await store.catchUp()
   }
 
   #acquire(key: string, mode: Mode): Promise<void> | undefined {

@@ -1,6 +1,6 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
 
-import { type Clock, every, healthCheckClock } from '../base/clock.ts'
+import { every, healthCheckClock } from '../base/clock.ts'
 import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { LogThrottle } from '../base/log-throttle.ts'
@@ -15,7 +15,6 @@ import type { ResolvedStoreOptions } from './store-options.ts'
 import type { StoreCore } from './values/store-core.ts'
 
 export const FAILING_STARTS = 'failing-starts'
-const FALLBACK_READS = 'fallback-reads'
 const INCOMPLETE_IMPORT = 'incomplete-import'
 const LOST_ROLES = 'lost-roles'
 const SINGLE_COPY = 'single-copy'
@@ -24,9 +23,6 @@ const SINGLE_COPY = 'single-copy'
 const FAILING_STARTS_DELAY_MS = 10_000
 /** Covers the longest backoff between two attempts, 30 s, plus an attempt that fails with a slow timeout. */
 const FAILING_STARTS_TTL_MS = 75_000
-/** Under overload, fallbacks alternate with confirmed reads, so one confirmed read does not end the problem. */
-const FALLBACK_RECOVERY_MS = 5000
-const FALLBACK_RAISE_INTERVAL_MS = 250
 /** A node usually loses all of its roles at once, and for the same reason. */
 const LOST_ROLE_LOG_INTERVAL_MS = 1000
 const IMPORT_CHECK_INTERVAL_MS = 2000
@@ -73,30 +69,6 @@ export function recordFailedStart(
     ttl: FAILING_STARTS_TTL_MS,
   })
   return conditions.isReported(kind, subject)
-}
-
-/** Returns a function that takes the result of each consistent read, and reports a store whose reads keep falling back. */
-export function reportFallbackReads(conditions: Conditions, clock: Clock, store: string): (isCurrent: boolean) => void {
-  let raisedAt: number | undefined
-
-  return (isCurrent) => {
-    if (isCurrent) {
-      if (raisedAt === undefined || clock.now() - raisedAt < FALLBACK_RECOVERY_MS) return
-      raisedAt = undefined
-      return conditions.clear(FALLBACK_READS, store)
-    }
-
-    if (raisedAt !== undefined && clock.now() - raisedAt < FALLBACK_RAISE_INTERVAL_MS) return
-    raisedAt = clock.now()
-    conditions.reportFailure({
-      kind: FALLBACK_READS,
-      subject: store,
-      message: `consistent reads of store ${store} keep falling back to the local copy`,
-      reason: 'the loader or server does not confirm them in time, so they may be stale',
-      advice:
-        "Check its load and the network. Raise `readTimeout` to wait longer, or use `consistent: 'strict'` to fail instead.",
-    })
-  }
 }
 
 /**

@@ -6,13 +6,11 @@ import { type ConsistentStoreOptions, KeyvTsunagi } from '../../src/adapters/key
 import type { TsunagiNode } from '../../src/index.ts'
 import { twoNodes } from './two-nodes.ts'
 
-const PATIENT = { readTimeout: 30_000 }
-
 describe('the Keyv adapter', () => {
   it('applies calls that were not awaited in the order in which they were made', async () => {
     await using scene = await twoNodes()
     for (const node of [scene.a, scene.b]) {
-      const cache = new KeyvTsunagi(node, PATIENT)
+      const cache = new KeyvTsunagi(node)
       const calls = [cache.set('k', 1), cache.get('k'), cache.set('k', 2), cache.get('k'), cache.get('k')]
       calls.push(cache.delete('k'), cache.get('k'))
       expect(await Promise.all(calls)).toEqual([true, 1, true, 2, 2, true, undefined])
@@ -21,14 +19,14 @@ describe('the Keyv adapter', () => {
 
   it('clears a value whose write was still waiting for a read', async () => {
     await using scene = await twoNodes()
-    const cache = new KeyvTsunagi(scene.b, PATIENT)
+    const cache = new KeyvTsunagi(scene.b)
     await Promise.all([cache.get('k'), cache.set('k', 1), cache.clear()])
     expect(await cache.get('k')).toBeUndefined()
   })
 
   it('lets a one-time token be read and deleted together, through Keyv', async () => {
     await using scene = await twoNodes()
-    const keyv = new Keyv({ store: new KeyvTsunagi(scene.b, PATIENT) })
+    const keyv = new Keyv({ store: new KeyvTsunagi(scene.b) })
     await keyv.set('token', 'secret')
     expect(await Promise.all([keyv.get('token'), keyv.delete('token')])).toEqual(['secret', true])
   })
@@ -50,10 +48,5 @@ describe.each([
     const catchUp = vi.spyOn(scene.a.store({ name }), 'catchUp')
     await adapter.get('key')
     expect(catchUp).toHaveBeenCalledTimes(requests)
-  })
-
-  it('rejects a `consistent` option that is not a boolean', async () => {
-    await using scene = await twoNodes()
-    expect(() => create(scene.a, { consistent: 'false' as never })).toThrow('consistent: expected')
   })
 })

@@ -23,14 +23,11 @@ async function startServer(name: string, epmdPort: number, store: object) {
   })
   const port = (await child.waitForOutput(/^port \d+/, { timeout: 90_000 })).slice('port '.length)
 
-  let fallbacks = 0
   return async (path: string, cookie = '') => {
     const request = get({ host: '127.0.0.1', port, path, agent, headers: { cookie } })
     const [response] = (await once(request, 'response')) as [IncomingMessage]
-    const body = (await json(response)) as { value?: unknown; fallbacks: number }
-    const isFallback = body.fallbacks > fallbacks
-    fallbacks = body.fallbacks
-    return { value: body.value, isFallback, cookie: response.headers['set-cookie']?.[0]?.split(';')[0] }
+    const body = (await json(response)) as { value?: unknown }
+    return { value: body.value, cookie: response.headers['set-cookie']?.[0]?.split(';')[0] }
   }
 }
 
@@ -40,10 +37,9 @@ it.for([
 ] as const)(
   'sessions and Keyv return what another process has just written, while one process is busy, %s',
   { timeout: 120_000 + 50 * ROUNDS },
-  async ([, options], { annotate }) => {
+  async ([, options]) => {
     const epmdPort = await freePort()
     const servers = await Promise.all(NAMES.map((name) => startServer(name, epmdPort, options)))
-    const reads = { stale: 0, fallbacks: 0, staleFallbacks: 0 }
     let cookie: string | undefined
 
     for (let round = 0; round < ROUNDS; round++) {
@@ -59,14 +55,7 @@ it.for([
 
       const written = await write(writePath, cookie)
       cookie = written.cookie ?? cookie
-      const { value, isFallback } = await read(readPath, cookie)
-      if (isFallback) reads.fallbacks++
-      if (value !== expected) reads[isFallback ? 'staleFallbacks' : 'stale']++
+      expect((await read(readPath, cookie)).value, `round ${round}`).toBe(expected)
     }
-
-    await annotate(`${ROUNDS} rounds: ${JSON.stringify(reads)}`)
-    // On an overloaded machine the loader can miss the default `readTimeout`. The guarantee excludes those reads.
-    expect(reads.stale).toBe(0)
-    expect(reads.fallbacks).toBeLessThan(ROUNDS / 4)
   },
 )

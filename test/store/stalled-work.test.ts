@@ -4,7 +4,6 @@ import { Conditions } from '../../src/base/conditions.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import type { EngineStatus } from '../../src/store/engine/engine.ts'
 import {
-  reportFallbackReads,
   reportIncompleteImport,
   reportLostRoles,
   trackStart,
@@ -36,19 +35,6 @@ it('starts are reported after failing for ten seconds and until one succeeds, bu
   expect(isReported()).toBe(true)
   await trackStart(conditions, 'service stock', running, () => {})
   expect(isReported()).toBe(false)
-})
-
-it('reads that keep falling back are reported until five seconds have passed without a fallback', () => {
-  const { clock, conditions, isReported } = setUp()
-  const record = reportFallbackReads(conditions, clock, 'shop')
-  const readAfter = (ms: number, isCurrent: boolean) => {
-    clock.advance(ms)
-    record(isCurrent)
-    return isReported()
-  }
-
-  for (let read = 0; read < 30; read++) readAfter(1000, read % 2 === 0)
-  expect([readAfter(4999, true), readAfter(1, true), readAfter(1, false)]).toEqual([true, false, false])
 })
 
 it('lost roles are logged once per second, and reported if they keep being lost for a minute', () => {

@@ -6,7 +6,7 @@ import type { TsunagiNode } from 'tsunagi'
 const MAX_BYTES = 128 * 1024 * 1024
 const TIMEOUT_MS = 1000
 const BYPASS_MS = 2000
-const STRICT = { consistent: 'strict', timeout: TIMEOUT_MS } as const
+const STRICT = { consistent: true, timeout: TIMEOUT_MS } as const
 
 /** `timestamp` is when the render began, so it cannot hide a revalidation. */
 type Entry = { tags: string[]; timestamp: number }

@@ -240,10 +240,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return caughtUp.promise
   }
 
-  get isRejoining(): boolean {
-    return this.#replica.isTransferringState || this.#pauses.wasRecentlyPaused(this.#context.clock.now())
-  }
-
   get owner(): number {
     return this.#replica.owner
   }

@@ -336,11 +336,6 @@ const STORE_METRICS: readonly MetricRow[] = [
     ['tsunagi_store_failed_computations_total', 'Computations on this node that failed.', (it) => it.failed],
     ['tsunagi_store_conflicts_total', 'Conflicting values discarded after a partition.', (it) => it.conflicts],
     ['tsunagi_store_evicted_total', 'Values evicted to make room.', (it) => it.evicted],
-    [
-      'tsunagi_store_fallback_reads_total',
-      'Consistent reads that fell back to a local read.',
-      (it) => it.fallbackReads,
-    ],
   ]),
   gauge('tsunagi_store_role', '1 for the current role of this node.', ['store', 'role'], ({ stores }) =>
     stores.map(({ name, role }): MetricSample => [{ store: name, role }, 1]),

@@ -1,9 +1,7 @@
-import { withTimeout } from '../../base/wait.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
 import type { Entry } from '../engine/engine.ts'
 import { isIncomplete } from '../engine/service-history.ts'
 import { serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
-import { defaultTimeout } from '../engine/timeout.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { readActor } from './actor-export.ts'
@@ -56,14 +54,10 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
   return { info: { ...info, total }, pages: paginate(entries) }
 }
 
-/** Resolves when reads reflect every acknowledged write. Unlike a consistent read, never settles for the local copy. */
+/** Resolves when reads reflect every acknowledged write. */
 export async function catchUp(core: StoreCore): Promise<void> {
-  const { clock, options } = core
   await core.ready({})
-  if (core.remote !== undefined) return
-
-  const limits = { clock, timeout: defaultTimeout(options.engineOptions) }
-  await withTimeout(limits, `the store ${options.name} did not catch up`, (signal) => core.engine.catchUp(signal))
+  await core.catchUp()
 }
 
 async function currentFence({ engine }: StoreCore): Promise<number> {

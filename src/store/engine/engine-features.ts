@@ -8,7 +8,6 @@ export interface EngineFeatures extends Required<Pick<StoreEngine, Method>> {
   /** Whether the engine implements these, for callers that have a better fallback than the default. */
   readonly has: Readonly<Record<'session', boolean>>
   readonly session: SessionLease
-  isRejoining(): boolean
   isCurrent(): boolean
 }
 
@@ -22,7 +21,6 @@ export function engineFeatures(engine: Partial<StoreEngine>): EngineFeatures {
     finishLoading: () => engine.finishLoading?.() ?? false,
     batchChanges: (isEnabled) => engine.batchChanges?.(isEnabled),
     wallClock: () => engine.wallClock?.() ?? wallClock(),
-    isRejoining: () => engine.isRejoining ?? false,
     isCurrent: () => engine.isCurrent ?? true,
   }
 }

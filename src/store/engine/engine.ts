@@ -413,16 +413,10 @@ export interface StoreEngine {
   fetch?(key: string, options?: WaitOptions): Promise<void>
   /**
    * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
-   * call. Once the signal has aborted, the result is ignored.
-   *
-   * @param isStrict the engine must not rely on a lease. The store retries any error but `ERR_STORE_REFUSED`
+   * call, without relying on a lease. Once the signal has aborted, the result is ignored. The store retries any error
+   * but `ERR_STORE_REFUSED`.
    */
-  catchUp(signal: AbortSignal, isStrict?: boolean): Promise<void>
-  /**
-   * Whether this node's copy may be far out of date and is expected to catch up, for example after a pause. Consistent
-   * reads then wait for `catchUp` beyond `readTimeout`.
-   */
-  readonly isRejoining?: boolean
+  catchUp(signal: AbortSignal): Promise<void>
   /** The number of keys that have a value, including keys in namespaces. */
   readonly size: number
   /**

@@ -1,4 +1,3 @@
-import { OptionError } from '../../base/errors.ts'
 import { duration, rejectArgument } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
@@ -8,9 +7,8 @@ import type { StoreCore } from './store-core.ts'
 /** Options of `store.get`, `store.getMany`, `store.getEntry` and `store.catchUp`. */
 export interface ReadOptions extends WaitOptions {
   /**
-   * Catch up first, so that the result reflects all earlier writes on any node. If the loader does not reply, `true`
-   * falls back to this node's copy after the store's `readTimeout`, and `'strict'` rejects with `ERR_TIMEOUT` after
-   * `timeout`. With `members`, PostgreSQL or Redis, a strict read is linearizable. Default false.
+   * Catch up first, so that the result reflects all earlier writes on any node. If the loader does not reply within
+   * `timeout`, the read rejects with `ERR_TIMEOUT`. `'strict'` means the same as `true`. Default false.
    */
   readonly consistent?: boolean | 'strict' | undefined
   /** How long to wait for the loader or the server, in milliseconds. Default: the store's `lease` plus 5,000. */
@@ -19,12 +17,10 @@ export interface ReadOptions extends WaitOptions {
 
 export const READ_OPTIONS = ['consistent', ...WAIT_OPTIONS] as const
 
-/** Validates the options of a read, and returns its consistency. @throws OptionError */
-export function checkReadOptions({ consistent, timeout }: ReadOptions): boolean | 'strict' {
+/** Validates the options of a read, and returns whether it must be consistent. @throws OptionError */
+export function checkReadOptions({ consistent, timeout }: ReadOptions): boolean {
   if (timeout !== undefined) duration(timeout, 'timeout')
-  const level = consistent ?? false
-  if (typeof level === 'boolean' || level === 'strict') return level
-  throw new OptionError('consistent', level, "true, false or 'strict'")
+  return Boolean(consistent)
 }
 
 /**
@@ -51,15 +47,9 @@ export function rejectGetArgument(given: unknown): void {
 
 /** Catches up before a consistent read, and returns the options for the rest of the call. */
 export async function catchUpForRead<T extends ReadOptions>(core: StoreCore, options: T): Promise<T> {
-  const { consistent, timeout } = options
-  if (consistent !== 'strict') {
-    // After a fallback, a computation still needs its time.
-    await core.catchUp(options)
-    return options
-  }
-
+  const { timeout } = options
   const startedAt = timeout === undefined ? 0 : core.clock.now()
-  await core.catchUpStrictly(options)
+  await core.catchUp(options)
   if (timeout === undefined) return options
   return { ...options, timeout: Math.max(0, Math.ceil(timeout - (core.clock.now() - startedAt))) }
 }

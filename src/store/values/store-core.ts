@@ -128,8 +128,6 @@ export interface StoreStats {
   readonly conflicts: number
   /** Values that were evicted to make room. See the `maxEntries` option. */
   readonly evicted: number
-  /** Consistent reads that used this node's copy unconfirmed, because the loader did not reply within `readTimeout`. */
-  readonly fallbackReads: number
 }
 
 /** The validated options that a {@link StoreCore} needs. See `StoreOptions`. */
@@ -141,7 +139,6 @@ export interface CoreOptions {
   readonly ttl: number | undefined
   readonly stale: number
   readonly computeTimeout: number
-  readonly readTimeout: number | undefined
   readonly access: 'write' | 'read' | 'none'
 }
 
@@ -159,14 +156,12 @@ export class StoreCore {
     failed: 0,
     conflicts: 0,
     evicted: 0,
-    fallbackReads: 0,
   }
   /** For each running `clear`, the keys that this node has put since it was called. */
   readonly clears = new Set<Set<string>>()
   readonly pendingWrites = new PendingWrites()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
-  readonly #onConsistentRead: (isCurrent: boolean) => void
   #engine: StoreEngine | undefined
   #features: EngineFeatures | undefined
   #barrier: ReadBarrier | undefined
@@ -176,9 +171,7 @@ export class StoreCore {
   #checksEarlyReads = true
   #closed = false
 
-  /** @param onConsistentRead called after each read that may fall back, with false if it did */
-  constructor(options: CoreOptions, clock: Clock, onConsistentRead: (isCurrent: boolean) => void) {
-    this.#onConsistentRead = onConsistentRead
+  constructor(options: CoreOptions, clock: Clock) {
     this.options = options
     this.clock = clock
     this.wallClock = () => this.#features?.wallClock() ?? wallClock()
@@ -256,42 +249,17 @@ export class StoreCore {
     return this.pendingWrites.track(() => submitAbortable(options?.signal, () => this.engine.submit(command, options)))
   }
 
-  /** See `Values.catchUp`. */
-  async catchUp({ timeout = Number.POSITIVE_INFINITY, signal }: WaitOptions = {}): Promise<boolean> {
-    if (this.engine.remote !== undefined) return true
-    let wait = this.#readBarrier.wait()
-    if (timeout !== Number.POSITIVE_INFINITY || signal !== undefined) {
-      wait = withTimeout({ clock: this.clock, timeout, signal }, 'no reply', wait).catch(() => false)
-    }
-
-    const isCurrent = await wait
-    signal?.throwIfAborted()
-    if (this.#closed) throw this.closedError()
-    if (isCurrent) this.#checksEarlyReads = false
-    else this.counts.fallbackReads++
-    this.#onConsistentRead(isCurrent)
-    return isCurrent
-  }
-
-  /**
-   * Like {@link StoreCore.catchUp}, but never settles for the local copy.
-   *
-   * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
-   */
-  async catchUpStrictly({ timeout, signal }: WaitOptions = {}): Promise<true> {
+  /** See `Values.catchUp`. @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason */
+  async catchUp({ timeout, signal }: WaitOptions = {}): Promise<true> {
     const { engine, options } = this
     if (engine.remote !== undefined) return true
 
-    await this.#readBarrier.waitStrictly(timeout ?? defaultTimeout(options.engineOptions), signal)
+    this.#barrier ??= new ReadBarrier(engine, this.clock)
+    await this.#barrier.wait(timeout ?? defaultTimeout(options.engineOptions), signal)
     if (this.#closed) throw this.closedError()
     // A miss is now certain, so it must not wait for the initial sync, beyond the caller's timeout.
     this.#isSynced = true
     return true
-  }
-
-  get #readBarrier(): ReadBarrier {
-    this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
-    return this.#barrier
   }
 
   /** The entry of a key, unless it has expired. */

@@ -225,7 +225,7 @@ export class Updates {
     if (unconfirmed.length === 0) return []
 
     try {
-      await this.#core.catchUpStrictly({ timeout: Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)) })
+      await this.#core.catchUp({ timeout: Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)) })
       const isCurrent = isSameVersion(seen?.version, this.#core.engine.read(key)?.version)
       for (const update of unconfirmed) {
         update.isCaughtUp = true

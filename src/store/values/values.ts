@@ -163,15 +163,13 @@ export class Values {
    * and `delete` that was called on this node, awaited or not. Local reads such as `peek` and `keys` then reflect them.
    * This costs one round trip to the loader, which all callers in one event-loop turn share.
    *
-   * @param options with `consistent: 'strict'`, the call rejects instead of returning false
-   * @returns false if the loader did not reply within the store's `readTimeout`; local reads may then be stale
-   * @throws TsunagiError `ERR_CLOSED`, or `ERR_TIMEOUT` if strict; OptionError; the signal's reason
+   * @throws TsunagiError `ERR_TIMEOUT` if the loader does not reply in time, `ERR_CLOSED`; OptionError; the signal's
+   *   reason
    */
-  async catchUp(options: ReadOptions & { readonly consistent?: true | 'strict' | undefined } = {}): Promise<boolean> {
+  async catchUp(options: ReadOptions = {}): Promise<true> {
     rejectUnknownOptions(options, READ_OPTIONS)
-    return await (checkReadOptions(options) === 'strict'
-      ? this.#core.catchUpStrictly(options)
-      : this.#core.catchUp(options))
+    checkReadOptions(options)
+    return await this.#core.catchUp(options)
   }
 
   /**

@@ -16,7 +16,7 @@ export const YEAR = 365 * 24 * HOUR
 const TIME_STEP_MS = 44 * MINUTE
 
 /** The first node is the loader, and a loaded machine must not make reads fall back to the local copy. */
-const EMBEDDED_OPTIONS = { heartbeat: 100, lease: 60_000, readTimeout: 60_000, loader: 'a@127.0.0.1' }
+const EMBEDDED_OPTIONS = { heartbeat: 100, lease: 60_000, loader: 'a@127.0.0.1' }
 export const STORE_OPTIONS = isEmbedded ? EMBEDDED_OPTIONS : {}
 
 const ELAPSE_SCRIPT = `

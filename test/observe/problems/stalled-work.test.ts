@@ -130,25 +130,6 @@ describe('stalled work', () => {
     await Promise.all([worker.close(true), emails.close(), paused.close(), elapse(1)])
   })
 
-  it('includes consistent reads that keep falling back, but not a brief outage', async () => {
-    const { a, b, cluster, elapse } = await openScene()
-    a.store({ loader: a.name })
-    const read = () => b.store({ loader: a.name }).catchUp()
-    const outage = async (seconds: number): Promise<string[]> => {
-      cluster.partition([a])
-      await elapse(seconds, read)
-      const problems = reported(b)
-      await Promise.all([cluster.heal(), elapse(15, read)])
-      return problems
-    }
-
-    await elapse(10, read)
-    expect(await outage(8)).toEqual([])
-    expect(await outage(8)).toEqual([])
-    expect(await outage(25)).toEqual([expect.stringContaining('reads of store tsunagi_store keep falling back')])
-    expect(reported(b)).toEqual([])
-  })
-
   it('includes data that has a single copy in memory, but not caches or empty stores', async () => {
     const { a, b, cluster, elapse } = await openScene()
     b.store({ name: 'orders' })

@@ -7,8 +7,6 @@ import { Cluster } from '../../support/cluster.ts'
 import { SlowPort } from '../../support/slow-network.ts'
 
 const CONSISTENT = { consistent: true }
-/** Long enough that a loaded machine causes no fallback. */
-const LONG_READ_TIMEOUT = { readTimeout: 30_000 }
 const LATENCY_MS = 20
 const MEMBERS = ['loader', 'near', 'far'].map((name) => `${name}@127.0.0.1`)
 const MODES: [string, StoreOptions][] = [
@@ -18,12 +16,11 @@ const MODES: [string, StoreOptions][] = [
 
 interface Setup {
   readonly options?: StoreOptions
-  readonly farOptions?: StoreOptions
   readonly farNode?: StartOptions
 }
 
 /** Three stores. `far` has a slow connection to the loader, so writes are acknowledged before they reach it. */
-async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode }: Setup) {
+async function threeStores({ options, farNode }: Setup) {
   const cluster = await Cluster.create()
   const loaderNode = await cluster.start('loader')
   const network = await SlowPort.to(loaderNode.listening?.port as number, () => LATENCY_MS)
@@ -33,8 +30,8 @@ async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode }:
   const shared = { heartbeat: 50, lease: 30_000, loader: loaderNode.name, ...options }
   const stores = {
     loader: loaderNode.store(shared),
-    near: near.store({ ...shared, ...LONG_READ_TIMEOUT }),
-    far: far.store({ ...shared, ...farOptions }),
+    near: near.store(shared),
+    far: far.store(shared),
   }
   await Promise.all(Object.values(stores).map((store) => store.ready({ nodes: 2 })))
 
@@ -54,7 +51,6 @@ async function expectEarlierWrites(writers: readonly Store[], reader: Store): Pr
     await writer.delete('user')
     expect(await reader.get('user', CONSISTENT)).toBeUndefined()
   }
-  expect(reader.stats.fallbackReads).toBe(0)
 }
 
 async function expectOwnPendingWrites(store: Store): Promise<void> {
@@ -92,25 +88,16 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     expect(stores.loader.status.sequence).toBe(sequence)
   })
 
-  it('falls back to a local read and counts it while there is no loader', async () => {
-    await using stores = await threeStores({ options, farOptions: {} })
+  it('rejects while there is no loader, although a plain read still finds the local copy', async () => {
+    await using stores = await threeStores({ options })
     await stores.far.put('user', 'Ada')
     await stores.loader.close()
     await expect.poll(() => stores.far.status.loader).toBeUndefined()
 
-    expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
-    expect(await stores.far.catchUp()).toBe(false)
-    expect(stores.far.stats.fallbackReads).toBe(2)
-  })
-
-  it('does not block its first miss until a loader is available', async () => {
-    await using stores = await threeStores({ options, farOptions: {} })
-    await stores.loader.close()
-    await expect.poll(() => stores.far.status.loader).toBeUndefined()
-
-    // `ready` gives up after more than the lease of 30 s, and so would a miss that waits for it.
-    const timeout = stores.far.ready({ timeout: 20_000 }).catch(() => 'timed out')
-    expect(await Promise.race([stores.far.get('unknown', CONSISTENT), timeout])).toBeUndefined()
+    const timedOut = { code: 'ERR_TIMEOUT' }
+    await expect(stores.far.get('user', { ...CONSISTENT, timeout: 1500 })).rejects.toMatchObject(timedOut)
+    await expect(stores.far.catchUp({ timeout: 100 })).rejects.toMatchObject(timedOut)
+    expect(await stores.far.getMany(['user', 'unknown'])).toEqual(['Ada', undefined])
   })
 
   it('asks the next loader after a failover', async () => {
@@ -120,7 +107,6 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     const closing = stores.loader.close()
 
     expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
-    expect(stores.far.stats.fallbackReads).toBe(0)
     await closing
   })
 })
@@ -139,7 +125,6 @@ describe('the `consistent` option', () => {
 
   it('rejects invalid options, and rejects a read if the store closes during it', async () => {
     await using stores = await threeStores({})
-    await expect(stores.far.get('user', { consistent: 'yes' } as never)).rejects.toThrow(/consistent/)
     await expect(stores.far.get('user', { ttl: 1 } as never)).rejects.toThrow(/ttl/)
 
     const read = expect(stores.far.get('user', CONSISTENT)).rejects.toMatchObject({ code: 'ERR_CLOSED' })

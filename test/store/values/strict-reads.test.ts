@@ -25,7 +25,7 @@ async function membersAndReader() {
   const readerNode = await cluster.start('reader', { mesh: false, connectTo: [loaderNode.name, voterNode.name] })
 
   const members = [loaderNode.name, voterNode.name]
-  const options = { members, loader: loaderNode.name, heartbeat: 500, lease: 60_000, readTimeout: 60_000 }
+  const options = { members, loader: loaderNode.name, heartbeat: 500, lease: 60_000 }
   const stores = {
     loader: loaderNode.store(options),
     voter: voterNode.store(options),
@@ -55,7 +55,7 @@ async function elapseUntil<T>(clock: FakeClock, promise: Promise<T>): Promise<T>
   return promise
 }
 
-describe('a strict read with members', () => {
+describe('a consistent read with members', () => {
   it("waits for a majority, even while the loader's lease is valid", async () => {
     await using stores = await membersAndReader()
     const all = [stores.loader, stores.voter, stores.reader]
@@ -66,7 +66,6 @@ describe('a strict read with members', () => {
     for (const store of all) await expect(store.get('user', BRIEF)).rejects.toMatchObject(TIMED_OUT)
     stores.network.resume()
     expect(await patient).toEqual(['Ada', 'Ada', 'Ada'])
-    expect(all.map(({ stats }) => stats.fallbackReads)).toEqual([0, 0, 0])
     expect(stores.loader.status.sequence).toBe(sequence)
   })
 
@@ -83,7 +82,6 @@ describe('a strict read with members', () => {
       loader.catchUp(BRIEF),
     ]
     await Promise.all(reads.map((read) => expect(read).rejects.toMatchObject(TIMED_OUT)))
-    expect(await loader.catchUp({ timeout: 200 })).toBe(false)
     for (const consistent of [true, 'strict'] as const) {
       const read = loader.get('user', { consistent, signal: AbortSignal.timeout(1) })
       await expect(read).rejects.toMatchObject({ name: 'TimeoutError' })
@@ -129,7 +127,7 @@ describe('strict sessions and caches', () => {
 })
 
 for (const kind of [POSTGRES, REDIS]) {
-  describeServer(kind, 'a strict read', (server) => {
+  describeServer(kind, 'a consistent read', (server) => {
     it.each(['all', 'none'] as const)("with keep: '%s' never returns what the server has replaced", async (keep) => {
       await using proxy = await FaultyProxy.to(server().url)
       await using nodes = await readyStores([kind.engine(server().url), kind.engine(proxy.url)], { keep })
