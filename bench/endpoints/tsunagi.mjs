@@ -119,7 +119,7 @@ await serveCommands({
     const store = node.store().namespace(String(kind))
     const value = kind === 'dated' ? { ...reading(), at: new Date() } : reading()
     const keys = Array.from({ length: 1000 }, (_, i) => `key${i}`)
-    if (!store.has('key0')) await store.putMany(keys.map((key) => [key, value]))
+    if (!(await store.getEntry('key0'))) await store.putMany(keys.map((key) => [key, value]))
     for (let i = 0; i < Number(count); i++) await store.get(/** @type {string} */ (keys[i % keys.length]))
   },
   /** Concurrent writers change one field of the five-key map. */

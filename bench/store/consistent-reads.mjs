@@ -165,9 +165,7 @@ async function measure(ms, rounds) {
     const rate = Math.round((1000 * middle('reads')) / ms).toLocaleString('en')
     const latency = `${middle('p50').toFixed(0)} / ${middle('p99').toFixed(0)}`
     const ratio = middle('ratio') === 0 ? '' : `${middle('ratio').toFixed(2)}×`
-    console.log(
-      `| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), ratio].join(' | ')} |`,
-    )
+    console.log(`| ${[variant[0], concurrency, rate, latency, middle('cpu').toFixed(1), ratio].join(' | ')} |`)
   }
   // Before Redis stops, which its clients would report as an error.
   for (const child of clusters.flat()) child.kill('SIGKILL')

@@ -64,6 +64,7 @@ export type ErrorCode =
   | 'ERR_NOPROC'
   | 'ERR_NOT_FOUND'
   | 'ERR_NOT_INTEGER'
+  | 'ERR_NOT_READY'
   | 'ERR_NOT_VISIBLE'
   | 'ERR_NO_LOADER'
   | 'ERR_NO_PIPE'

@@ -8,7 +8,6 @@ import { isCliNode } from '../base/node-name.ts'
 import { pause } from '../base/wait.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import { IMPORT_MARKER_KEY } from './backup/backup-entry.ts'
 import { isBookkeeping } from './engine/bookkeeping.ts'
 import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
@@ -25,7 +24,7 @@ const FAILING_STARTS_DELAY_MS = 10_000
 const FAILING_STARTS_TTL_MS = 75_000
 /** A node usually loses all of its roles at once, and for the same reason. */
 const LOST_ROLE_LOG_INTERVAL_MS = 1000
-const IMPORT_CHECK_INTERVAL_MS = 2000
+const IMPORT_CHECK_INTERVAL_MS = 500
 const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
 /** Leaves time to replace one of two nodes. */
 const SINGLE_COPY_DELAY_MS = 60_000
@@ -128,19 +127,30 @@ export function watchSingleCopy(
   }
 }
 
-/** Reports a store for as long as it holds the marker of an import. The importing command itself is exempt. */
+/** Keeps the node unready, and reports the store, for as long as the store holds the marker of an import. */
 export async function reportIncompleteImport(node: LocalNode, core: StoreCore): Promise<void> {
-  if (isCliNode(node.name)) return
-  const { name } = core.options
+  // The engine can deliver the marker while it is being opened. The importing command itself is exempt.
+  await null
+  if (core.closed || isCliNode(node.name)) return
+  const { gate, options } = core
+  const { name } = options
   const message = `an import into store ${name} is incomplete`
-  const reason = 'keys are missing, and the import may overwrite new writes'
-  const advice = 'Keep traffic away until it has finished. If it was interrupted, run it again.'
-  const hasMarker = async () => !core.closed && (await core.read(IMPORT_MARKER_KEY).catch(() => {})) !== undefined
+  const reason = 'the store refuses writes, and reads of missing keys'
+  const advice = 'If the import was interrupted, run it again.'
+  const source = {
+    description: `the import into store ${name}`,
+    needsQuorum: false,
+    get hasCaughtUp(): boolean {
+      return !gate.isImporting
+    },
+  }
 
-  for (let isFirst = true; await hasMarker(); isFirst = false) {
-    if (isFirst) internalsOf(node).logger.warn({ store: name }, `${message}: ${reason}. ${advice}`)
+  const { readiness } = internalsOf(node)
+  readiness.add(source)
+  while (!core.closed && (await gate.checkImport().catch(() => gate.isImporting))) {
     node.conditions.report({ kind: INCOMPLETE_IMPORT, subject: name, message, reason, advice })
     await pause(IMPORT_CHECK_INTERVAL_MS, healthCheckClock(node.clock), new AbortController().signal)
   }
+  readiness.delete(source)
   node.conditions.clear(INCOMPLETE_IMPORT, name)
 }

@@ -183,7 +183,7 @@ export class StoreServer {
         arity: [0, 1],
         call: (prefix: Term = '') => {
           if (typeof prefix !== 'string') return BAD_REQUEST
-          return this.#isRemote || this.#core.isLoading
+          return this.#isRemote || !this.#core.gate.isOpen
             ? this.#scanKeys(space, prefix)
             : tuple(OK, [...values.keys({ prefix })])
         },

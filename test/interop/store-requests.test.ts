@@ -27,10 +27,8 @@ describeOtp(
       await store.put('hello', 'world')
       expect(await elixir.eval(`TsunagiStore.get(${there}, "hello")`)).toBe('{:ok, "world"}')
       expect(await elixir.eval(`TsunagiStore.get(${there}, :hello)`)).toBe('{:ok, "world"}')
-      expect(await elixir.eval(`TsunagiStore.get(${there}, [:a, "b"])`)).toBe(':error')
-      expect(await elixir.eval(`{:ok, v} = TsunagiStore.put(${there}, [:a, "b"], %{n: nil}); is_binary(v)`)).toBe(
-        'true',
-      )
+      expect(await elixir.eval(`TsunagiStore.get(${there}, "a.b")`)).toBe(':error')
+      expect(await elixir.eval(`{:ok, v} = TsunagiStore.put(${there}, "a.b", %{n: nil}); is_binary(v)`)).toBe('true')
       expect(store.peek('a.b')).toEqual({ n: null })
       expect(await elixir.eval(`TsunagiStore.get(${there}, "a.b")`)).toBe('{:ok, %{n: nil}}')
       expect(await elixir.eval(`TsunagiStore.keys(${there})`)).toBe('{:ok, ["hello", "a.b"]}')

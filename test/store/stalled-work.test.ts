@@ -1,14 +1,8 @@
-import { setImmediate } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { Conditions } from '../../src/base/conditions.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import type { EngineStatus } from '../../src/store/engine/engine.ts'
-import {
-  reportIncompleteImport,
-  reportLostRoles,
-  trackStart,
-  watchSingleCopy,
-} from '../../src/store/stalled-work.ts'
+import { reportLostRoles, trackStart, watchSingleCopy } from '../../src/store/stalled-work.ts'
 import type { ResolvedStoreOptions } from '../../src/store/store-options.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
@@ -90,21 +84,3 @@ it('a lost role is not logged during an outage that is already logged', () => {
   reportLostRoles(node, 'shop', () => true)(new Error('the lock was lost'))
   expect(warn).not.toHaveBeenCalled()
 })
-
-it.each(['it finishes', 'the store closes'])(
-  'an incomplete import is logged once, and reported until %s',
-  async (end) => {
-    const { clock, isReported, node, warn } = setUp()
-    const core = { options: { name: 'shop' }, closed: false, read: vi.fn(async (): Promise<unknown> => 'marker') }
-    const reporting = reportIncompleteImport(node, core as never)
-    for (let check = 0; check < 10; check++, clock.advance(2000)) await setImmediate()
-    await setImmediate()
-    expect([isReported(), warn.mock.calls.length]).toEqual([true, 1])
-
-    if (end === 'the store closes') core.closed = true
-    else core.read.mockResolvedValue(undefined)
-    clock.advance(2000)
-    await reporting
-    expect([isReported(), clock.pending]).toEqual([false, 0])
-  },
-)

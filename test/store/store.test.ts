@@ -4,7 +4,6 @@ import { deferred } from '../../src/base/wait.ts'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { Version } from '../../src/store/engine/version.ts'
 import { Cluster } from '../support/cluster.ts'
-import { allowWarnings } from '../support/warnings.ts'
 import { MemoryCluster } from './memory-engine.ts'
 
 /** A node with a store. All stores of the test share one engine. */
@@ -31,11 +30,10 @@ describe('the values of a store', () => {
   })
 
   it('are readable on a new node as soon as it has synced', async () => {
-    allowWarnings('was called before the store')
     await using cluster = await Cluster.create()
     await (await cluster.start('a')).store().put('k', 1)
     const store = (await cluster.start('b', { connectTo: 'a@127.0.0.1' })).store()
-    expect(store.peek('k')).toBeUndefined()
+    expect(() => store.peek('k')).toThrow('Await store.ready() first')
     expect(await store.getMany(['k', 'other'])).toEqual([1, undefined])
   })
 
@@ -275,9 +273,10 @@ describe('get with a computation', () => {
       aborted = signal
       return new Promise<never>(() => {})
     })
+    const timedOut = expect(hangs).rejects.toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
     await expect.poll(() => aborted).toBeDefined()
     const next = other.get('k', () => 'mine')
-    await expect(hangs).rejects.toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
+    await timedOut
     expect(aborted?.aborted).toBe(true)
     expect(await next).toBe('mine')
   })
@@ -410,7 +409,7 @@ describe('a store', () => {
     expect(await watch.next()).toMatchObject({ done: true })
     await expect(store.put('k', 1)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
     for (const key of ['k', 'there']) await expect(store.get(key)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
-    expect([store.peek('there'), store.has('there'), store.entry('there')]).toEqual([undefined, false, undefined])
+    expect(() => store.peek('there')).toThrow(expect.objectContaining({ code: 'ERR_CLOSED' }))
     expect(() => [...store.keys()]).toThrow(expect.objectContaining({ code: 'ERR_CLOSED' }))
     await store.close()
   })

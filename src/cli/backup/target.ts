@@ -108,7 +108,8 @@ async function withOwnStore<T>(
     const { core } = storeInternals(store)
     // Loading a large directory can take longer than any sensible timeout.
     core.finishLoading()
-    await store.ready({ timeout })
+    // `store.ready` would wait for the interrupted import that this command may have come to finish.
+    await core.engine.ready({ timeout })
     return await action(localSteps(core, { raiseFence: async (floor) => core.engine.raiseFence(floor) }))
   } finally {
     await node.close()

@@ -198,6 +198,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#replica.table.size
   }
 
+  get hasData(): boolean {
+    return this.opening === undefined && this.#lifecycle.isReady
+  }
+
   get isCurrent(): boolean {
     return this.#changes.isEmpty
   }

@@ -5,7 +5,7 @@ import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
 import { isRoleKey } from '../engine/role-rules.ts'
-import { BRANCHES, SERVICE_PREFIX, serviceHeadKey, statePrefix } from '../engine/service-keys.ts'
+import { HIDDEN_PREFIX, BRANCHES, SERVICE_PREFIX, serviceHeadKey } from '../engine/service-keys.ts'
 
 /** A key with its value, as it appears in a backup file and in messages between the command and a node. */
 export interface BackupEntry {
@@ -17,13 +17,6 @@ export interface BackupEntry {
   readonly staleAt?: number
   readonly expiresAt?: number
 }
-
-/** No service has an empty name, so every version hides these keys from the application. */
-const HIDDEN_PREFIX = statePrefix('')
-/** Exists while an import is incomplete. Its value identifies the file, and how many of its entries were written. */
-export const IMPORT_MARKER_KEY = `${HIDDEN_PREFIX}import`
-/** Deleted by an export to find out the current fencing token of a server. */
-export const EXPORT_PROBE_KEY = `${HIDDEN_PREFIX}export`
 
 /** Leaves room for about 200,000 more epochs before fencing tokens are no longer safe integers. */
 export const MAX_FENCE = 8e15

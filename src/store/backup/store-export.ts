@@ -1,15 +1,13 @@
 import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
 import type { Entry } from '../engine/engine.ts'
 import { isIncomplete } from '../engine/service-history.ts'
-import { serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
+import { IMPORT_MARKER_KEY, EXPORT_PROBE_KEY, serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { readActor } from './actor-export.ts'
 import {
   type BackupEntry,
   backupError,
-  EXPORT_PROBE_KEY,
-  IMPORT_MARKER_KEY,
   isHeadKey,
   isPortable,
   paginate,
@@ -44,7 +42,7 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
   }
 
   await catchUp(core)
-  if ((await core.read(IMPORT_MARKER_KEY)) !== undefined) {
+  if ((await core.readUnchecked(IMPORT_MARKER_KEY)) !== undefined) {
     throw backupError(`an import into the store ${name} is incomplete: run that import again to finish it`)
   }
 
@@ -56,7 +54,7 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
 
 /** Resolves when reads reflect every acknowledged write. */
 export async function catchUp(core: StoreCore): Promise<void> {
-  await core.ready({})
+  await core.engine.ready()
   await core.catchUp()
 }
 

@@ -4,7 +4,7 @@ import { decode, type Term } from '../../erlang/term/index.ts'
 import { RECORD_PREFIX, withoutLastChanges } from '../engine/actor-keys.ts'
 import type { Applied, Delete, Put } from '../engine/engine.ts'
 import { INCOMPLETE_HEAD, isIncomplete } from '../engine/service-history.ts'
-import { SERVICE_PREFIX, splitStateKey } from '../engine/service-keys.ts'
+import { IMPORT_MARKER_KEY, SERVICE_PREFIX, splitStateKey } from '../engine/service-keys.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
 import { type FunctionDefinition, readDefinition } from '../functions/definition.ts'
@@ -14,7 +14,6 @@ import {
   backupError,
   checkEntry,
   entryBytes,
-  IMPORT_MARKER_KEY,
   isFunctionKey,
   isHeadKey,
   isPortable,
@@ -90,7 +89,7 @@ export class StoreImport {
     const core = this.#core
     await catchUp(core)
 
-    const marker = await core.read(IMPORT_MARKER_KEY)
+    const marker = await core.readUnchecked(IMPORT_MARKER_KEY)
     if (marker === undefined) await this.#checkEmpty()
     else {
       this.#marker = marker.version
@@ -158,7 +157,7 @@ export class StoreImport {
 
   /** Functions are not data: applications define them at startup. */
   async *#dataKeys(): AsyncGenerator<string> {
-    for await (const [key, entry] of this.#core.scan('', false)) {
+    for await (const [key, entry] of this.#core.scanUnchecked('', false)) {
       if (isPortable(key, entry) && !isFunctionKey(key)) yield key
     }
   }
@@ -188,7 +187,7 @@ export class StoreImport {
   }
 
   async #pauseService(key: string): Promise<Version> {
-    const head = await this.#core.read(key)
+    const head = await this.#core.readUnchecked(key)
     if (head !== undefined && isIncomplete(head.bytes)) return head.version
     const { version } = await this.#submit([{ kind: 'put', key, value: verbatim(INCOMPLETE_HEAD), expected: 'absent' }])
     return version

@@ -395,6 +395,8 @@ export interface StoreEngine {
    * @throws StoreError `ERR_STORE_LOCKED`; the signal's reason
    */
   readonly opening?: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
+  /** @internal Whether the table has the existing data, for an engine that knows this before `ready` resolves. */
+  readonly hasData?: boolean
   /** Synchronously finishes loading the data directory. Returns false if no load was in progress. */
   finishLoading?(): boolean
   /** @internal While enabled, other nodes' changes may arrive late, because nothing on this node is waiting for them. */

@@ -12,6 +12,13 @@ export const CREATED = '\0created'
 /** The writes that the store has seen, but that are not part of this state's history: see `merge-service.ts`. */
 export const BRANCHES = '\0branches'
 
+/** No service has an empty name, so every version hides these keys from the application. */
+export const HIDDEN_PREFIX = statePrefix('')
+/** Exists while an import is incomplete. Its value identifies the file, and how many of its entries were written. */
+export const IMPORT_MARKER_KEY = `${HIDDEN_PREFIX}import`
+/** Deleted by an export to find out the current fencing token of a server. */
+export const EXPORT_PROBE_KEY = `${HIDDEN_PREFIX}export`
+
 /**
  * Returns the {@link HEAD} key of the service that owns `key`, or undefined if no service owns it. A service's state is
  * written by a single instance and must stay consistent, so after a partition, a merge takes all of its keys from the

@@ -45,14 +45,14 @@ const KEYS_PER_SLICE = 5000
  */
 export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
   const { filter } = options
+  if (!core.gate.isOpen) await core.gate.wait({})
   if (core.remote !== undefined) {
     const search = new KeySearch(options, filter ? await core.remote.get(filter) : undefined)
     for await (const [key, entry] of core.scan('', false)) if (!search.offer(key, entry)) break
     return search.page
   }
 
-  const search = new KeySearch(options, filter ? core.liveNow(filter) : undefined)
-  core.finishLoading()
+  const search = new KeySearch(options, filter ? core.live(filter) : undefined)
   let scanned = 0
   for (const [key, entry] of core.table.entries()) {
     if (!core.isExpired(entry) && !search.offer(key, entry)) break

@@ -46,7 +46,7 @@ export interface KeyFilter {
 /**
  * Iterates over the live entries of one namespace, and yields what `select` returns unless that is undefined.
  *
- * @param method the public method, for a warning
+ * @param method the public method, for an error
  * @param namespace the result of {@link namespacePrefix}, or an empty string
  * @throws OptionError immediately, not on the first iteration
  */
@@ -58,10 +58,9 @@ export function scanKeys<T>(
   select: (key: string, entry: Entry) => T | undefined,
 ): IterableIterator<T> {
   const prefix = resolveKeyFilter(filter)
+  core.gate.check(method, 'scan')
 
   function* scan(): IterableIterator<T> {
-    core.finishLoading()
-    core.warnIfNotReady(method, 'scan')
     for (const [text, entry] of core.table.entries()) {
       const key = text.startsWith(prefix, namespace.length) ? keyWithin(namespace, text) : undefined
       const selected = key === undefined || core.isExpired(entry) ? undefined : select(key, entry)

@@ -32,6 +32,7 @@ export class Lookups {
   }
 
   async #getRemote(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
+    if (!this.#core.gate.isOpen) await this.#core.gate.wait(options)
     const entry = await this.#core.remote?.get(key, options)
     if (entry === undefined) return this.#compute(key, compute, options)
     this.#hit(key, entry, compute, options)
@@ -40,12 +41,12 @@ export class Lookups {
 
   async #miss(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
     // Throws if the store is closed, so that a closed store is not mistaken for a cache miss.
-    void this.#core.table
-    const { opening } = this.#core
+    const { gate, opening } = this.#core
     if (opening !== undefined) return this.get(key, compute, await opening(options))
 
-    if (compute !== undefined || !this.#core.isLoading) return this.#compute(key, compute, options)
-    await this.#core.loaded(options)
+    gate.rejectIfImporting()
+    if (compute !== undefined || gate.isOpen) return this.#compute(key, compute, options)
+    await gate.wait(options)
     return this.get(key, undefined, options)
   }
 

@@ -1,10 +1,9 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { warnOnce } from '../../base/options.ts'
 import { PrefixIndex } from '../../base/prefix-index.ts'
 import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
-import { type WaitOptions, withTimeout } from '../../base/wait.ts'
+import type { WaitOptions } from '../../base/wait.ts'
 import type { Sendable, Term, TermOptions } from '../../erlang/term/index.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type {
@@ -14,7 +13,6 @@ import type {
   EngineFactory,
   EngineOptions,
   Entry,
-  ReadyOptions,
   RemoteValues,
   StoreEngine,
   SubmitOptions,
@@ -23,6 +21,7 @@ import { type EngineFeatures, engineFeatures } from '../engine/engine-features.t
 import type { StoreError } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
+import { DataGate } from './data-gate.ts'
 import { PendingWrites } from './pending-writes.ts'
 import { ReadBarrier } from './read-barrier.ts'
 
@@ -165,10 +164,7 @@ export class StoreCore {
   #engine: StoreEngine | undefined
   #features: EngineFeatures | undefined
   #barrier: ReadBarrier | undefined
-  #synced: Promise<void> | undefined
-  #isSynced = false
-  /** Once one read has been checked or has caught up, no later read needs {@link StoreCore.warnIfNotReady}. */
-  #checksEarlyReads = true
+  #gate: DataGate | undefined
   #closed = false
 
   constructor(options: CoreOptions, clock: Clock) {
@@ -209,39 +205,16 @@ export class StoreCore {
     return this.#engine?.remote
   }
 
-  /** Whether this node may not have received the existing data yet, so that a missing key proves nothing. */
-  get isLoading(): boolean {
-    return this.opening !== undefined || !(this.#isSynced || this.#closed)
-  }
-
-  /**
-   * Waits until the directory or server has been read, and the initial sync has completed or timed out.
-   *
-   * @throws TsunagiError `ERR_TIMEOUT`; the signal's reason
-   */
-  async loaded(options: WaitOptions = {}): Promise<void> {
-    const { timeout = Number.POSITIVE_INFINITY, signal } = (await this.opening?.(options)) ?? options
-    if (this.#isSynced || this.#closed) return
-    const end = (): void => {
-      this.#isSynced = true
-    }
-    this.#synced ??= this.engine.ready().then(end, end)
-    await withTimeout(
-      { clock: this.clock, timeout, signal },
-      `the store ${this.options.name} was not ready`,
-      this.#synced,
-    )
-  }
-
-  /** See `Store.ready`. Afterwards, a miss no longer waits for the other nodes, not even during a failover. */
-  async ready(options: ReadyOptions): Promise<void> {
-    await this.engine.ready(options)
-    this.#isSynced = true
+  /** Like {@link StoreCore.table}, it still works while the node is closing. @throws TsunagiError `ERR_CLOSED` */
+  get gate(): DataGate {
+    if (this.#gate === undefined) throw this.closedError()
+    return this.#gate
   }
 
   attach(engine: StoreEngine): void {
     this.#engine = engine
     this.#features = engineFeatures(engine)
+    this.#gate = new DataGate(this, engine)
   }
 
   /** Like {@link StoreEngine.submit}, for a write with a caller's signal. @throws TsunagiError `ERR_LIMIT` */
@@ -258,7 +231,7 @@ export class StoreCore {
     await this.#barrier.wait(timeout ?? defaultTimeout(options.engineOptions), signal)
     if (this.#closed) throw this.closedError()
     // A miss is now certain, so it must not wait for the initial sync, beyond the caller's timeout.
-    this.#isSynced = true
+    this.gate.markLoaded()
     return true
   }
 
@@ -279,29 +252,22 @@ export class StoreCore {
     return engine?.peek === undefined ? engine?.read(key) : engine.peek(key)
   }
 
-  /** Called when the synchronous `method` may have missed a key. @param alternative its asynchronous counterpart */
-  warnIfNotReady(method: string, alternative: string): void {
-    if (!this.#checksEarlyReads) return
-    this.#checksEarlyReads = false
-    if (this.#closed || !this.isLoading) return
-    // A copy from a server is complete once it has loaded.
-    if (this.engine.session !== undefined && this.opening === undefined) return
-
-    // The store may be ready although nobody has waited for that, and only the engine knows.
-    this.engine.ready({ timeout: 0 }).catch(() => {
-      if (this.#closed) return
-      const what = `store.${method}() was called before the store ${this.options.name} was ready, so it can miss existing keys`
-      warnOnce(`${what}. Await store.ready() first, or use ${alternative}()`, 'TSUNAGI_NOT_READY')
-    })
+  /**
+   * Reads a key's live entry with its value, from the server or another node if necessary.
+   *
+   * @throws the same errors as {@link DataGate.wait}, instead of reporting a miss that may be false
+   */
+  async read(key: string, options: WaitOptions = {}): Promise<Entry | undefined> {
+    if (!this.gate.isOpen && this.live(key) === undefined) await this.gate.wait(options)
+    return this.readUnchecked(key, options)
   }
 
-  /** Reads a key's live entry with its value, from the server or another node if necessary. */
-  async read(key: string, options?: WaitOptions): Promise<Entry | undefined> {
+  /** Like {@link StoreCore.read}, for a store that may be incomplete. */
+  async readUnchecked(key: string, options?: WaitOptions): Promise<Entry | undefined> {
     // Throws if the store is closed.
     void this.table
     if (this.remote !== undefined) return this.remote.get(key, options)
 
-    if (this.live(key) === undefined) await this.loaded(options)
     while (this.live(key)?.missingBytes !== undefined) await this.features.fetch(key, options)
     return this.live(key)
   }
@@ -312,16 +278,21 @@ export class StoreCore {
    * @param withValues if false, an entry may have `missingBytes` instead of a value
    */
   async *scan(prefix: string, withValues = true): AsyncGenerator<readonly [string, Entry], void, undefined> {
+    if (!this.gate.isOpen) await this.gate.wait({})
+    yield* this.scanUnchecked(prefix, withValues)
+  }
+
+  /** Like {@link StoreCore.scan}, for a store that may be incomplete. */
+  async *scanUnchecked(prefix: string, withValues: boolean): AsyncGenerator<readonly [string, Entry], void, undefined> {
     if (this.remote !== undefined) {
       for await (const page of this.remote.scan(prefix, withValues)) yield* page
       return
     }
 
-    await this.loaded()
     for (const [key, local] of this.table.entries()) {
       if (!takeTurn()) await yieldToEventLoop()
       if (!key.startsWith(prefix) || this.isExpired(local)) continue
-      const entry = withValues && local.missingBytes !== undefined ? await this.read(key) : local
+      const entry = withValues && local.missingBytes !== undefined ? await this.readUnchecked(key) : local
       if (entry !== undefined) yield [key, entry]
     }
   }
@@ -372,6 +343,7 @@ export class StoreCore {
   forget(): void {
     this.#engine = undefined
     this.#features = undefined
+    this.#gate = undefined
   }
 
   /** Stops everything that uses the store. Its values remain readable. */

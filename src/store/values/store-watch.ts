@@ -91,7 +91,7 @@ export class StoreWatch<T extends Sendable = Term>
         onGap: (error: Error) => this.#fail(error),
       }
       this.#pages = core.engine.remote?.watch(prefix, options)
-    } else if (scope.snapshot && core.isLoading) void this.#awaitExistingData()
+    } else if (scope.snapshot && !core.gate.isOpen) void this.#awaitExistingData()
     else if (scope.snapshot) this.#takeSnapshot()
 
     const listener = (change: Change): void => this.#changed(change)
@@ -267,7 +267,7 @@ export class StoreWatch<T extends Sendable = Term>
   async #awaitExistingData(): Promise<void> {
     this.#fetching = new AbortController()
     try {
-      await this.#core.loaded({ timeout: Number.POSITIVE_INFINITY, signal: this.#fetching.signal })
+      await this.#core.gate.ready({ timeout: Number.POSITIVE_INFINITY, signal: this.#fetching.signal })
       this.#takeSnapshot()
     } catch (error) {
       this.#inSnapshot = false

@@ -74,7 +74,7 @@ export class Values {
   /**
    * Synchronously returns the local value, or undefined if there is none. The value is your own copy, and may be stale. To
    * distinguish a stored `undefined` from a missing value, use {@link Values.has}. Await `store.ready()` before any
-   * synchronous read: until then, existing keys may be missing, and a miss causes a warning.
+   * synchronous read: until then, a miss throws `ERR_NOT_READY`.
    *
    * With `keep: 'used'`, this finds only values that are in this node's memory. {@link Values.get} fetches the rest.
    *
@@ -174,7 +174,7 @@ export class Values {
 
   /**
    * Returns a key's value, without a network round trip if this node has it. A node that has just joined first waits
-   * for its initial sync. Without `compute`, a missing value resolves to undefined.
+   * for its initial sync, and rejects with `ERR_TIMEOUT` if that does not finish. Without `compute`, a missing value resolves to undefined.
    *
    * With `compute`, this is a read-through cache with stampede protection: a missing value is computed once in the
    * whole cluster while all other callers wait for the result. If the computing node crashes or takes too long, another
@@ -240,7 +240,7 @@ export class Values {
     rejectUndefinedCondition(options, 'expected', "Write `entry?.version ?? 'absent'`")
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
-    const submitOptions = resolveSubmitOptions(options)
+    const submitOptions = this.#submitOptions(options)
     const lifetime = boolean(ephemeral ?? false, 'ephemeral')
       ? resolveEphemeral(options)
       : resolveLifetime(this.#core, options)
@@ -290,7 +290,7 @@ export class Values {
     const writes = [...puts, ...deletions]
     if (writes.length === 0) return undefined
 
-    const submitOptions = resolveSubmitOptions(options)
+    const submitOptions = this.#submitOptions(options)
     if (puts.some(({ keep }) => keep !== undefined)) {
       const copies = writes.map((write) =>
         write.kind === 'put' ? { ...write, value: this.#copy(write.value) } : write,
@@ -352,7 +352,7 @@ export class Values {
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     rejectExpiredVersion(this.#core, write)
-    return (await this.#submit(write, resolveSubmitOptions(options))).changed[0] === true
+    return (await this.#submit(write, this.#submitOptions(options))).changed[0] === true
   }
 
   /**
@@ -363,7 +363,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
-    return countChanged(await this.#submit({ kind: 'batch', writes }, resolveSubmitOptions(options)))
+    return countChanged(await this.#submit({ kind: 'batch', writes }, this.#submitOptions(options)))
   }
 
   /**
@@ -377,7 +377,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const { opening } = this.#core
     if (opening !== undefined) return this.clear(await opening(options))
-    return clear(this.#core, this.#prefix, resolveSubmitOptions(options))
+    return clear(this.#core, this.#prefix, this.#submitOptions(options))
   }
 
   /**
@@ -498,6 +498,12 @@ export class Values {
     return this.#core.submit(command, options)
   }
 
+  /** Every write passes through here. None may run during an import, which could overwrite it. */
+  #submitOptions(options: SubmitOptions): SubmitOptions {
+    this.#core.gate.rejectIfImporting()
+    return resolveSubmitOptions(options)
+  }
+
   #deletions(keys: Iterable<Key>): Delete[] {
     return Array.from(checkList(keys, 'keys'), (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
   }
@@ -511,7 +517,7 @@ export class Values {
   #readLocally(key: Key, method: string, alternative: string): Entry | undefined {
     this.#core.checkLocalRead(method, alternative)
     const entry = this.#core.liveNow(this.#engineKey(key))
-    if (entry === undefined) this.#core.warnIfNotReady(method, alternative)
+    if (entry === undefined) this.#core.gate.check(method, alternative)
     return entry
   }
 
@@ -549,7 +555,7 @@ export class Values {
       by: details?.by,
       checksResult: details?.checksResult === true,
     }
-    const [engineKey, submitOptions] = [this.#engineKey(key), resolveSubmitOptions(options)]
+    const [engineKey, submitOptions] = [this.#engineKey(key), this.#submitOptions(options)]
     return this.#core.pendingWrites.track(() => this.#updates.add(engineKey, request, submitOptions), UPDATE_WEIGHT)
   }
 

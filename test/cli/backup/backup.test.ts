@@ -272,14 +272,14 @@ describe('an interrupted import', () => {
     await succeed('export', OLD)
   })
 
-  it('pauses the services, and resumes without overwriting newer values', async () => {
+  it('pauses the services, refuses writes, and resumes', async () => {
     const target = await startCounter('new')
     await interrupt(target.store)
     await vi.waitFor(() => expect(target.service.isRunning).toBe(false), wait)
-    await target.store.put('a', 'newer')
+    await expect(target.store.put('a', 'newer')).rejects.toMatchObject({ code: 'ERR_BACKUP' })
 
     expect(await succeed('import', NEW)).toContain('resumed an interrupted import after 2 keys')
-    expect(['a', 'b', 'c'].map((key) => target.store.peek(key))).toEqual(['newer', 2, 3])
+    expect(['a', 'b', 'c'].map((key) => target.store.peek(key))).toEqual([1, 2, 3])
     expect(await target.add(2)).toBe(42)
   })
 

@@ -97,6 +97,7 @@ describe('an import', () => {
     const other = { ...PLAN, checksum: 'second' }
     await expect(second.startImport(other)).rejects.toMatchObject(refusal('another file'))
     expect(await second.startImport({ ...other, restart: true })).toBe(0)
+    await second.finishImport()
     expect([...store.keys()]).toEqual([])
   })
 
@@ -124,6 +125,7 @@ describe('an import', () => {
     const steps = await connect()
     await steps.startImport(PLAN)
     await expect(steps.writePage([entry('a', 1), invalid])).rejects.toMatchObject(refusal(`the ${part} is invalid`))
+    await steps.finishImport()
     expect(store.has('a')).toBe(false)
   })
 })

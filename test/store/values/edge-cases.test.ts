@@ -2,7 +2,6 @@
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, tuple } from '../../../src/index.ts'
-import { IMPORT_MARKER_KEY } from '../../../src/store/backup/backup-entry.ts'
 import type { StoreWatch } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { clusterOf } from '../../calls/support.ts'
@@ -75,12 +74,6 @@ describeEveryEngine('values', (open) => {
     await observer.catchUp({ consistent: 'strict' })
     await owner.close()
     await expect.poll(() => [...observer.keys()], { timeout: 10_000 }).toEqual([])
-  })
-
-  it('nodes report an incomplete import', async () => {
-    await using nodes = await open()
-    await storeInternals(nodes.stores[0]).core.submit({ kind: 'put', key: IMPORT_MARKER_KEY, value: ['', 0] }, {})
-    await expect.poll(() => nodes.cluster.nodes[1]?.conditions.has('incomplete-import'), { timeout: 10_000 }).toBe(true)
   })
 
   it('neither a compare-and-set nor a slow update revives an expired key', async () => {

@@ -13,14 +13,20 @@ function setUp(entry?: FakeEntry, isRemote = false) {
   const core = {
     entry,
     counts: { hits: 0, misses: 0, stale: 0 },
-    isLoading: false,
+    gate: {
+      isOpen: true,
+      rejectIfImporting() {},
+      async wait() {
+        core.gate.isOpen = true
+        core.entry = { value: 'loaded' }
+      },
+    },
     options: { stale: 0 },
     live: () => (isRemote ? undefined : core.entry),
     remote: isRemote ? { get: async () => entry } : undefined,
     isStale: ({ staleAt = 0 }: FakeEntry) => staleAt <= 10,
-    loaded: async () => void Object.assign(core, { isLoading: false, entry: { value: 'loaded' } }),
     features: { fetch: async () => void Object.assign(core, { entry: { value: 'fetched' } }) },
-  } as { entry: FakeEntry | undefined; counts: object; isLoading: boolean }
+  }
   const computations = { value: vi.fn(async (): Promise<FakeEntry> => ({ value: 'computed' })), refresh: vi.fn() }
   const lookups = new Lookups(core as never, computations as never, 'carts/')
   return { computations, core, get: (compute?: () => string) => lookups.get('carts/a', compute, {}) }
@@ -52,7 +58,7 @@ it.each([false, true])('a missing value is computed only with a function (remote
 
 it('a miss while the store is loading waits for the data, unless it can compute the value', async () => {
   const { core, get } = setUp()
-  core.isLoading = true
+  core.gate.isOpen = false
   expect([await get(compute), await get()]).toEqual(['computed', 'loaded'])
 })
 
@@ -65,7 +71,7 @@ it('a value that this node has dropped is fetched, even if another node has just
 
 it('a miss fails on a closed store, and looks again once an opening store is open', async () => {
   const closed = setUp()
-  Object.defineProperty(closed.core, 'table', { get: () => assert.fail('closed') })
+  Object.defineProperty(closed.core, 'gate', { get: () => assert.fail('closed') })
   await expect(closed.get()).rejects.toThrow('closed')
 
   const { core, get } = setUp()

@@ -5,12 +5,10 @@
  * @module-tag isolated
  * @module-tag slow
  */
-import { setImmediate } from 'node:timers/promises'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { warnOnce } from '../../../src/base/options.ts'
-import { atom, type TsunagiNode, tuple } from '../../../src/index.ts'
-import { deleteKey, noChange, type Store } from '../../../src/store/index.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import type { TsunagiNode } from '../../../src/index.ts'
+import { deleteKey, noChange } from '../../../src/store/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
 vi.mock('../../../src/base/options.ts', { spy: true })
@@ -57,47 +55,6 @@ describe('an update that returns undefined', () => {
     await store.put('k', 1)
     await store.update('k', () => deleteKey)
     expect(warnOnce).not.toHaveBeenCalled()
-  })
-})
-
-describe('a synchronous read that misses', () => {
-  const READS: Record<string, (store: Store) => unknown> = {
-    peek: (store) => store.peek('k'),
-    has: (store) => store.has('k'),
-    entry: (store) => store.entry('k'),
-    keys: (store) => [...store.keys()],
-    entries: (store) => [...store.entries()],
-  }
-
-  /** Opens a store that never gets ready, because its other members do not exist. */
-  const openUnready = (node: TsunagiNode): Store =>
-    node.store({ name: 'unready', members: [node.name, 'absent1@127.0.0.1', 'absent2@127.0.0.1'] })
-
-  it.each(Object.entries(READS))('warns once if %s() is called before the store is ready', async (method, read) => {
-    await using scene = await openStore()
-    const store = openUnready(scene.node)
-    read(store)
-    read(store)
-    const warning = expect.stringMatching(`^store.${method}.* unready was ready.*store.ready`)
-    await expect.poll(() => warnings('TSUNAGI_NOT_READY')).toEqual([warning])
-  })
-
-  it('is quiet on a ready store, even if nobody has awaited ready()', async () => {
-    await using scene = await openStore()
-    const { engine } = storeInternals(scene.store).core
-    await engine.ready()
-    const ready = vi.spyOn(engine, 'ready')
-    for (const read of Object.values(READS)) read(scene.store)
-    await Promise.all(ready.mock.results.map(({ value }) => value))
-    await setImmediate()
-    expect(warnOnce).not.toHaveBeenCalled()
-  })
-
-  it('is not how a request from another node checks for a key', async () => {
-    await using scene = await openStore()
-    const check = vi.spyOn(storeInternals(scene.store).core, 'warnIfNotReady')
-    expect(await scene.node.call(scene.store.name, tuple(atom('has'), 'k'))).toBe(false)
-    expect(check).not.toHaveBeenCalled()
   })
 })
 

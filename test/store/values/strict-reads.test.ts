@@ -156,5 +156,5 @@ it("rejects 'strict' in place of the options, even if the key has a value", asyn
   await using cluster = await startCluster(1)
   const store = cluster.nodes[0].store()
   await store.put('user', 'Ada')
-  await expect(store.get('user', 'strict' as never)).rejects.toThrow("{ consistent: 'strict' }")
+  await expect(store.get('user', 'strict' as never)).rejects.toThrow('Pass a function or options')
 })

@@ -144,7 +144,7 @@ describe('a directory whose last process cannot be checked', () => {
     const node = await stage.node('a')
     const store = node.store({ name: 'store', directory })
     const get = node.call({ name: 'store', node: node.name }, tuple(atom('get'), 'x'), WAIT)
-    expect(store.peek('x')).toBeUndefined()
+    expect(() => store.peek('x')).toThrow('Await store.ready() first')
     expect(await store.get('x')).toBe(5)
     expect(await get).toEqual(tuple(atom('ok'), 5))
     await store.close()

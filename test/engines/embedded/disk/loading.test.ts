@@ -11,7 +11,6 @@ import type { ValueReader } from '../../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../../src/store/engine/version.ts'
 import type { Store } from '../../../../src/store/index.ts'
 import { Cluster } from '../../../support/cluster.ts'
-import { allowWarnings } from '../../../support/warnings.ts'
 
 /** Together, these are well above the size that is loaded synchronously. */
 const KEYS = 6000
@@ -67,13 +66,10 @@ describe('a large directory', () => {
     ['peek', (store) => store.peek(`key${KEYS - 1}`), VALUE],
     ['has', (store) => store.has('key0'), true],
     ['entry', (store) => store.entry('key0')?.value, VALUE],
-    ['keys', (store) => [...store.keys()].length, KEYS],
     ['findKeys', async (store) => (await store.findKeys({ limit: 1 })).keys[0]?.key, 'key0'],
     ['watch', async (store) => (await store.watch().next()).value?.type, 'put'],
     ['run', (store) => store.run('double', [2]), 4],
   ])('is loaded immediately for %s(), which does not wait for ready()', async (_, read, expected) => {
-    // The directory is loaded, but the node has not looked for peers with newer data yet.
-    allowWarnings('was called before the store')
     await using cluster = await Cluster.create()
     const store = (await cluster.start('a')).store({ directory, functions })
 

@@ -1,0 +1,121 @@
+import type { Clock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
+import { IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
+import type { EngineOptions, ReadyOptions, StoreEngine } from '../engine/engine.ts'
+import { defaultTimeout } from '../engine/timeout.ts'
+
+const IMPORT_CHECK_INTERVAL_MS = 250
+
+/** What a {@link DataGate} needs from its store. */
+interface GatedStore {
+  readonly options: { readonly name: string; readonly engineOptions: EngineOptions }
+  readonly clock: Clock
+  readonly closed: boolean
+  closedError(): Error
+}
+
+/**
+ * Decides whether a missing key proves anything. It does not until this node has first received the store's data, nor
+ * while an import is incomplete. A later outage changes nothing: the local copy is then merely stale.
+ */
+export class DataGate {
+  readonly #store: GatedStore
+  readonly #engine: StoreEngine
+  #hasData = false
+  /** With `keep: 'none'`: whether the server had the marker of an import when it was last asked. */
+  #serverHasMarker: boolean | undefined
+
+  constructor(store: GatedStore, engine: StoreEngine) {
+    this.#store = store
+    this.#engine = engine
+    // The data must count even if the engine has lost its loader again by the first read.
+    engine.ready({ timeout: Number.POSITIVE_INFINITY }).then(
+      () => this.markLoaded(),
+      () => {},
+    )
+  }
+
+  get isOpen(): boolean {
+    if (this.#engine.remote !== undefined) return this.#serverHasMarker === false
+    return this.#isLoaded && !this.isImporting
+  }
+
+  get isImporting(): boolean {
+    const engine = this.#engine
+    if (engine.remote !== undefined) return this.#serverHasMarker === true
+    return (engine.peek === undefined ? engine.read(IMPORT_MARKER_KEY) : engine.peek(IMPORT_MARKER_KEY)) !== undefined
+  }
+
+  /** Records that this node has caught up. */
+  markLoaded(): void {
+    this.#hasData = true
+  }
+
+  /** For a synchronous read. @throws TsunagiError `ERR_NOT_READY`, `ERR_BACKUP`, `ERR_CLOSED` */
+  check(method: string, alternative: string): void {
+    if (this.isOpen) return
+    this.rejectIfImporting()
+    if (this.#store.closed) throw this.#store.closedError()
+    const problem = `store.${method}() was called before the store ${this.#store.options.name} had its data`
+    throw new TsunagiError('ERR_NOT_READY', `${problem}. Await store.ready() first, or use ${alternative}()`)
+  }
+
+  /** @throws TsunagiError `ERR_BACKUP` */
+  rejectIfImporting(): void {
+    if (this.isImporting) throw this.#importError()
+  }
+
+  /** Waits for the data, but not for an import. @throws TsunagiError `ERR_BACKUP`; the same errors as `ready` */
+  async wait(options: WaitOptions): Promise<void> {
+    const engine = this.#engine
+    if (engine.remote !== undefined) await this.checkImport(options)
+    else {
+      const { timeout, signal } = (await engine.opening?.(options)) ?? options
+      if (!this.#isLoaded) await engine.ready(timeout === undefined ? { signal } : { timeout, signal })
+      this.markLoaded()
+    }
+    this.rejectIfImporting()
+  }
+
+  /** See `Store.ready`. An import may still be running, so it gets the rest of the time. */
+  async ready(options: ReadyOptions): Promise<void> {
+    const { clock, options: store } = this.#store
+    const startedAt = clock.now()
+    await this.#engine.ready(options)
+    this.markLoaded()
+    if (this.isOpen) return
+
+    const timeout =
+      options.timeout === undefined
+        ? defaultTimeout(store.engineOptions)
+        : Math.max(0, options.timeout - (clock.now() - startedAt))
+    const timedOut = (): Error =>
+      this.isImporting
+        ? this.#importError()
+        : new TsunagiError('ERR_TIMEOUT', `the store ${store.name} was not ready: its server did not reply`)
+    await withTimeout({ clock, timeout, signal: options.signal }, timedOut, async (signal) => {
+      while (await this.checkImport({ signal }).catch(() => true)) {
+        if (this.#store.closed) throw this.#store.closedError()
+        await pause(IMPORT_CHECK_INTERVAL_MS, clock, signal)
+      }
+    })
+  }
+
+  /** Like {@link DataGate.isImporting}, but asks the server if this node has no copy. */
+  async checkImport(options: WaitOptions = {}): Promise<boolean> {
+    const { remote } = this.#engine
+    if (remote !== undefined) this.#serverHasMarker = (await remote.get(IMPORT_MARKER_KEY, options)) !== undefined
+    return this.isImporting
+  }
+
+  get #isLoaded(): boolean {
+    this.#hasData ||= this.#engine.hasData === true
+    return this.#hasData
+  }
+
+  #importError(): TsunagiError {
+    const problem = `an import into the store ${this.#store.options.name} is incomplete, so keys are missing`
+    return new TsunagiError('ERR_BACKUP', `${problem}. Wait for it or, if it was interrupted, run it again`)
+  }
+}
