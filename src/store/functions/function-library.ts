@@ -62,6 +62,12 @@ export interface FunctionInfo {
   readonly calls: number
 }
 
+/** One version of a function, ready to run. */
+interface Compiled {
+  readonly fn: CompiledFunction
+  readonly checked: CheckedSource
+}
+
 /** The state kept for one function name. */
 interface Slot {
   /** The latest definition. */
@@ -69,7 +75,7 @@ interface Slot {
   state: FunctionInfo['state']
   error: FunctionError | undefined
   /** The version that calls use. While a new version is loading, this is still the previous version. */
-  current: { readonly fn: CompiledFunction; readonly checked: CheckedSource } | undefined
+  current: Compiled | undefined
   /** Resolves when the latest definition is loaded or refused. */
   loaded: Promise<void>
   calls: number
@@ -83,6 +89,8 @@ export class FunctionLibrary {
   readonly #options: ResolvedFunctionOptions
   readonly #context: FunctionContext
   readonly #slots = new Map<string, Slot>()
+  /** The functions of `call` that differ from the shared definition of their name. */
+  readonly #own = new WeakMap<FunctionDefinition, Compiled>()
   readonly #threads: FunctionThreads
   #checker: SourceChecker | undefined
   #loading: Promise<SourceChecker> | undefined
@@ -151,14 +159,34 @@ export class FunctionLibrary {
 
   /** See `Functions.run`. */
   async run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
-    if (!Array.isArray(args)) throw new OptionError('args', args, 'an array of arguments')
-    const slot = this.#slots.get(name)
-    if (slot?.current === undefined) return this.#runWhenLoaded(name, args, options)
+    checkArguments(args)
+    const current = this.#slots.get(name)?.current
+    return current === undefined ? this.#runWhenLoaded(name, args, options) : this.#run(name, current, args, options)
+  }
+
+  /** Runs a definition that this process has made, whatever the shared definition of its name is. */
+  async runOwn(definition: FunctionDefinition, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
+    checkArguments(args)
+    const { name, hash, source } = definition
+    let compiled = this.#slots.get(name)?.current
+    if (compiled?.checked.hash !== hash) compiled = this.#own.get(definition)
+    if (compiled === undefined) {
+      compiled = this.#compile(name, (await this.checker()).check(source, name))
+      this.#own.set(definition, compiled)
+    }
+    return this.#run(name, compiled, args, options)
+  }
+
+  #compile(name: string, checked: CheckedSource): Compiled {
+    return { fn: compile({ ...checked, name, modules: this.#options.imports }), checked }
+  }
+
+  #run(name: string, { fn, checked }: Compiled, args: readonly unknown[], options: RunOptions | undefined): unknown {
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', 'the store is closed')
     if (options?.signal?.aborted) throw options.signal.reason
 
-    slot.calls++
-    const { fn, checked } = slot.current
+    const slot = this.#slots.get(name)
+    if (slot !== undefined) slot.calls++
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
       const limits = {
@@ -215,9 +243,7 @@ export class FunctionLibrary {
         const message = `the hash of ${describeFunction(name)}, defined by ${submitter}, does not match its source`
         throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: name })
       }
-      if (slot.current?.checked.hash !== hash) {
-        slot.current = { fn: compile({ ...checked, name, modules: this.#options.imports }), checked }
-      }
+      if (slot.current?.checked.hash !== hash) slot.current = this.#compile(name, checked)
       slot.state = 'ready'
     } catch (error) {
       this.#refuse(slot, error as FunctionError, 'warn')
@@ -271,6 +297,10 @@ export class FunctionLibrary {
       work,
     )
   }
+}
+
+function checkArguments(args: unknown): void {
+  if (!Array.isArray(args)) throw new OptionError('args', args, 'an array of arguments')
 }
 
 function timedOut(name: string, timeout: number): TsunagiError {

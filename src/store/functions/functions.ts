@@ -13,7 +13,6 @@ import {
   describeFunction,
   type FunctionDefinition,
   FunctionError,
-  hashSource,
   isFunctionName,
   isVersion,
   readDefinition,
@@ -75,8 +74,8 @@ export class Functions {
   #awaitsDirectory = false
   /** Promises that resolve on the next change to each key. */
   readonly #changes = new Map<string, Deferred<void>>()
-  /** The functions that this process has defined, or has compared with the code that it passes to `call`. */
-  readonly #verified = new Set<string>()
+  /** What the factories of `call` have returned, by the function's name and then by the factory's source. */
+  readonly #made = new Map<string, Map<string, Promise<FunctionDefinition>>>()
 
   /** Use `store.functions`. */
   constructor(options: FunctionOptions | undefined, context: FunctionContext) {
@@ -111,11 +110,10 @@ export class Functions {
   }
 
   /**
-   * Runs a function on this node. If it is not defined yet, the function that `make` returns is defined on all nodes
-   * first. If two nodes do this at the same time, both run the same function. `timeout` applies to the definition, and
-   * then to the run. Prefer the shorter `store.call`, which does the same.
-   *
-   * A definition outlives a deploy, and only {@link define} replaces it. A warning is logged once if it seems outdated.
+   * Runs the function that `make` returns on this node. If the name is not defined yet, that function is defined on all
+   * nodes first. An existing definition is never replaced, and never runs instead of the caller's function. `make` is
+   * called once per process. `timeout` applies to the definition, and then to the run. Prefer the shorter `store.call`,
+   * which does the same.
    *
    * @throws the same errors as {@link define} and {@link run}
    */
@@ -127,42 +125,26 @@ export class Functions {
   ): Promise<Awaited<R>> {
     rejectUnknownOptions(options, RUN_OPTIONS)
     if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
+    const own = await this.#make(name, make)
     if (this.#library.definition(name) === undefined) {
-      this.#assertEnabled(name)
-      if (typeof make !== 'function')
-        throw new OptionError('make', make, 'a function that returns the function to define')
-      await this.#add(await this.#definition(name, (await make()) as Distributable | string), options)
+      await this.#add(own, options)
       await this.#library.settled(name)
-    } else if (this.#from !== undefined) {
-      if (this.#library.isRefused(name)) await this.#acceptIfOwnCode(name, make)
-      else if (!this.#verified.has(name)) await this.#warnIfOutdated(name, make)
     }
-    return (await this.#library.run(name, args, options)) as Awaited<R>
+    return (await this.#library.runOwn(own, args, options)) as Awaited<R>
   }
 
-  /** A definition that came from or through an unlisted node needs no trust if the caller has the very same code. */
-  async #acceptIfOwnCode(name: string, make: () => unknown): Promise<void> {
-    const hash = (await this.#library.checker()).hashReturnedBy(make)
-    const stored = this.#library.definition(name)
-    if (stored !== undefined && hashSource(stored.source) === hash) this.#library.install(stored)
-  }
+  /** A factory may be costly, and is usually a new closure at every call, so it is recognized by its source. */
+  #make(name: string, make: () => unknown): Promise<FunctionDefinition> {
+    this.#assertEnabled(name)
+    if (typeof make !== 'function') throw new OptionError('make', make, 'a function that returns the function to run')
 
-  /**
-   * Warns if `call` is about to run other code than its caller has. A factory may be costly or have side effects, so its
-   * text is read instead of calling it. If the text does not contain the function, the only sign of a deploy is an
-   * unversioned definition that an earlier process made under this node's name.
-   */
-  async #warnIfOutdated(name: string, make: () => unknown): Promise<void> {
-    this.#verified.add(name)
-    const hash = (await this.#library.checker()).hashReturnedBy(make)
-    const stored = this.#library.definition(name)
-    if (stored === undefined || stored.hash === hash) return
-    if (hash === undefined && (stored.submitter !== this.#context.self || stored.version !== undefined)) return
-
-    const what = `store.call runs ${describeFunction(name)} as ${stored.submitter} defined it earlier`
-    const differs = `which ${hash === undefined ? 'may differ' : 'differs'} from the code in this process`
-    const fix = `To replace it, call store.define(${JSON.stringify(name)}, fn) at startup`
-    this.#context.logger.warn({ function: name, node: stored.submitter }, `${what}, ${differs}. ${fix}`)
+    const made = getOrAdd(this.#made, name, () => new Map<string, Promise<FunctionDefinition>>())
+    const factory = String(make)
+    return getOrAdd(made, factory, () => {
+      const definition = (async () => this.#definition(name, (await make()) as Distributable | string))()
+      definition.catch(() => made.delete(factory))
+      return definition
+    })
   }
 
   /**
@@ -258,7 +240,7 @@ export class Functions {
 
   /** @internal Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
   uninstall(name: string, peer: string): void {
-    if (this.trusts(peer) && this.#library.uninstall(name)) this.#verified.delete(name)
+    if (this.trusts(peer) && this.#library.uninstall(name)) this.#made.delete(name)
   }
 
   /** Terminates all worker threads. Idempotent. */
@@ -347,7 +329,6 @@ export class Functions {
     }
 
     const checked = (await this.#library.checker()).check(source as Distributable | string, name)
-    this.#verified.add(name)
     return { name, hash: checked.hash, source: checked.source, version, submitter: this.#context.self }
   }
 

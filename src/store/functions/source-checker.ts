@@ -72,23 +72,6 @@ export class SourceChecker {
     }
   }
 
-  /**
-   * Returns the hash of the function that a factory would return, without calling the factory. Returns undefined unless
-   * the factory unconditionally returns a function or a string that is written inside it.
-   */
-  hashReturnedBy(factory: () => unknown): string | undefined {
-    try {
-      const text = functionToString.call(factory)
-      const { body } = this.#parsers.acorn.parseExpressionAt(text, 0, PARSER_OPTIONS) as FunctionNode
-      const statement = body.type === 'BlockStatement' ? body.body.find(mayReturn) : body
-      const result = statement?.type === 'ReturnStatement' ? statement.argument : statement
-      if (!result) return undefined
-      return this.check(result.type === 'Literal' ? String(result.value) : text.slice(result.start, result.end)).hash
-    } catch {
-      return undefined
-    }
-  }
-
   #checkedSource(source: string, name: string | undefined): CheckedSource {
     const hash = hashSource(source)
     const before = this.#cache.get(hash)
@@ -313,10 +296,6 @@ function extractExpressionSource({ acorn }: Parsers, text: string): Extracted {
   if (isFunctionNode(node)) return { source: text.slice(node.start, node.end) }
   const what = node.type === 'ClassExpression' ? 'it is a class' : 'it is not a function expression'
   return failure(`${what}: write \`(a, b) => …\` or \`function (a, b) { … }\``, lineAndColumn(text, node.start))
-}
-
-function mayReturn({ type }: Node): boolean {
-  return type !== 'ExpressionStatement' && !type.endsWith('Declaration')
 }
 
 /** Whether a string contains only comments and semicolons. */

@@ -38,14 +38,14 @@ describe('call', () => {
     ])
   })
 
-  it('accepts one function if two nodes call at the same time, and both run it', async () => {
+  it('accepts one function if two nodes call at the same time, and each runs its own', async () => {
     const { cluster, b, c } = three()
     await using _ = cluster
     const results = await Promise.all([
       b.functions.call('who', [], () => () => 'the one of b'),
       c.functions.call('who', [], async () => '() => "the one of c"'),
     ])
-    expect(new Set(results).size).toBe(1)
+    expect(results).toEqual(['the one of b', 'the one of c'])
     expect(cluster.log).toHaveLength(1)
   })
 

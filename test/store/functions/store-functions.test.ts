@@ -81,7 +81,7 @@ it('the highest of several concurrent versions wins, whichever node defines it',
   for (const { functions } of cluster.members) expect(await functions.run('f', [])).toBe(5)
 })
 
-it('a node that lags behind waits for the function that another node has defined, and runs it', async () => {
+it('a node that lags behind waits for the function that another node has defined', async () => {
   const { cluster, a, b } = two()
   await using _ = cluster
   const { promise, resolve } = deferred()
@@ -92,7 +92,7 @@ it('a node that lags behind waits for the function that another node has defined
   // By now, the loader has rejected both definitions, because the function exists.
   await new Promise(setImmediate)
   resolve(undefined)
-  expect(await called).toBe('of a')
+  expect(await called).toBe('of b')
   expect(await defined).toMatchObject({ version: 2 })
   expect(await a.functions.run('f', [])).toBe(2)
 })
@@ -118,36 +118,33 @@ it('a definition that the loader refuses rejects with ERR_FUNCTION_REFUSED', asy
   expect(definitionTerm({ name: 'f', hash: 'h', source: 's', version: 1, submitter: 'b@host' })).toHaveLength(5)
 })
 
-it.each<[string, () => string | ((net: number) => number), number]>([
-  ['the same function', () => (net) => net + 19, 0],
-  ['the same source', () => '(net) => net + 19', 0],
-  ['a changed function', () => (net) => net + 190, 1],
-  ['a changed source', () => '(net) => net + 21', 1],
-  [
-    'a changed function after a side effect',
-    () => {
-      expect('the factory').toBe('never called')
-      return (net) => net + 21
-    },
-    1,
-  ],
-  ['a function from elsewhere', () => Math.abs, 0],
-])('a call that passes %s runs the stored function, and warns only about a change', async (_title, make, warnings) => {
+const gross = (net) => net + 21
+
+it.each([
+  ['a function', () => (net) => net + 21],
+  ['a source', () => '(net) => net + 21'],
+  ['a function from elsewhere', async () => gross],
+])('a call that passes %s runs that code, and leaves the shared definition alone', async (_title, make) => {
   const { cluster, a, b } = two()
   await using _ = cluster
-  await a.functions.call('gross', [100], () => (net: number) => net + 19)
-  for (let i = 0; i < 2; i++) expect(await b.functions.call('gross', [100], make)).toBe(119)
-  expect(b.warnings).toEqual(new Array(warnings).fill(expect.stringMatching(/"gross".*differs.*store\.define/)))
+  const old = () => (net) => net + 19
+  await a.functions.call('gross', [100], old)
+  for (const { functions } of [a, b]) {
+    for (const options of [{}, { isolate: 'worker' }]) {
+      expect(await functions.call('gross', [100], make, options)).toBe(121)
+      expect(await functions.call('gross', [100], old, options)).toBe(119)
+    }
+    expect(await functions.run('gross', [100])).toBe(119)
+  }
 })
 
-it('a restarted node warns about its earlier definition if the factory does not show its code', async () => {
-  const { cluster, b } = two()
+it('a factory that has failed is called again', async () => {
+  const { cluster, a } = two()
   await using _ = cluster
-  const gross = (net: number): number => net + 19
-  for (let i = 0; i < 2; i++) await b.functions.call('gross', [100], () => gross)
-  const restarted = cluster.join(b.name, everyone)
-  await restarted.functions.call('gross', [100], () => gross)
-  expect([b.warnings, restarted.warnings]).toEqual([[], [expect.stringContaining('may differ')]])
+  const sources = ['not a function', '() => 1']
+  const call = () => a.functions.call('f', [], () => sources.shift())
+  await expect(call()).rejects.toMatchObject({ code: 'ERR_FUNCTION_SOURCE' })
+  expect([await call(), await call()]).toEqual([1, 1])
 })
 
 it('a loader without functions is named in the error', async () => {
@@ -163,7 +160,7 @@ it('a definition that an unlisted loader has relayed runs only for a caller with
   await a.functions.define('f', () => 1)
   for (let i = 0; i < 2; i++) b.apply(`${FUNCTION_PREFIX}f`, b.entries.get(`${FUNCTION_PREFIX}f`), 'script@host')
   expect(b.warnings).toHaveLength(1)
-  await expect(b.functions.call('f', [], () => () => 2)).rejects.toThrow(/script@host.*relayed it.*`define`/)
+  await expect(b.functions.run('f', [])).rejects.toThrow(/script@host.*relayed it.*`define`/)
   expect(await b.functions.call('f', [], () => () => 1)).toBe(1)
 })
 
