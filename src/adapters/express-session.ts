@@ -5,7 +5,7 @@ import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import { rejectPositionalTtl } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
-import { type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
+import { noChange, type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
 import { lifetime, remainingMs } from './expiry.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
@@ -43,9 +43,16 @@ interface Baseline {
   readonly entry?: SessionEntry
 }
 
+/** Where a session object was last loaded from or saved to. */
+interface Origin {
+  readonly key: string
+  readonly version: Version
+}
+
 /**
  * An express-session store that all nodes share. By default, a request sees every login and logout that was
- * acknowledged before it, on any process.
+ * acknowledged before it, on any process. A session that was destroyed stays destroyed, even if a slower request
+ * saves it afterward.
  *
  * Errors reach the application's error handler. All methods also return a promise, for calls without a callback.
  *
@@ -59,6 +66,7 @@ export class TsunagiSessionStore extends SessionStore {
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
   readonly #baselines = new WeakMap<object, Baseline>()
+  readonly #origins = new WeakMap<object, Origin>()
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -83,6 +91,7 @@ export class TsunagiSessionStore extends SessionStore {
 
       const session = decodeSession(entry)
       this.#results.set(session, entry)
+      this.#origins.set(session, { key, version: entry.version })
       return session
     })
   }
@@ -92,9 +101,12 @@ export class TsunagiSessionStore extends SessionStore {
     const session = super.createSession(request, data)
     const entry = this.#results.get(data)
     if (entry !== undefined) this.#baselines.set(session, { entry, cookie: cookieSettings(session) })
+    const origin = this.#origins.get(data)
+    if (origin !== undefined) this.#origins.set(session, origin)
     return session
   }
 
+  /** Saves a session. If this object came from the store, and its session has since ended, nothing is written. */
   override set(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
     const loaded = this.#baselines.get(session)?.entry
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
@@ -106,17 +118,20 @@ export class TsunagiSessionStore extends SessionStore {
     return this.#run(done, async (sessions) => {
       const key = storeKey(id)
       const next = encoded()
-      if (loaded === undefined || !isUpToDate(loaded, next)) {
-        return this.#access.write(key, () => write(sessions, key, next))
+      const remember = (version: Version | undefined): void => {
+        if (version !== undefined && Object(session) === session) this.#origins.set(session, { key, version })
+      }
+      const origin = this.#origins.get(session)
+      if (origin?.key !== key || next.lifetimeMs <= 0) {
+        return remember(await this.#access.write(key, () => write(sessions, key, next)))
       }
 
-      // With `resave`, express-session saves on every request, even if nothing has changed.
-      const writeIfChanged = async (current: SessionEntry | undefined): Promise<void> => {
-        if (!loaded.version.equals(current?.version)) await write(sessions, key, next)
-      }
-      await (sessions.keep === 'none'
-        ? this.#access.update(sessions, key, () => sessions.getEntry<string>(key), writeIfChanged)
-        : this.#access.write(key, () => writeIfChanged(sessions.entry<string>(key))))
+      await this.#access.writeExclusively(key, async () => {
+        // With `resave`, express-session saves on every request, even if nothing has changed.
+        const isUnchanged = loaded !== undefined && isUpToDate(loaded, next)
+        if (isUnchanged && loaded.version.equals((await sessions.getEntry(key))?.version)) return
+        remember(await overwrite(sessions, key, next, origin.version))
+      })
     })
   }
 
@@ -258,11 +273,30 @@ function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, grac
   return value === text && lifetimeMs > 0 && ttlMs >= lifetimeMs && ttlMs <= lifetimeMs + 2 * graceMs
 }
 
-async function write(sessions: Store, key: string, next: EncodedSession, expected?: Version): Promise<void> {
+/** Returns the new version, or undefined if the session has expired and was deleted instead. */
+async function write(sessions: Store, key: string, next: EncodedSession, expected?: Version): Promise<Version | undefined> {
   const { text, lifetimeMs, graceMs } = next
   const condition = expected && { expected }
-  if (lifetimeMs > 0) await sessions.put(key, text, { ...condition, ...lifetime(lifetimeMs + graceMs) })
-  else await sessions.delete(key, condition)
+  if (lifetimeMs > 0) return await sessions.put(key, text, { ...condition, ...lifetime(lifetimeMs + graceMs) })
+  await sessions.delete(key, condition)
+  return undefined
+}
+
+/**
+ * Writes a session only if it still exists. Among requests that save it, the last one wins.
+ *
+ * @param known the version that is probably current, which saves a read
+ */
+async function overwrite(sessions: Store, key: string, next: EncodedSession, known: Version): Promise<Version | undefined> {
+  try {
+    return await write(sessions, key, next, known)
+  } catch (error) {
+    if (!isConflict(error)) throw error
+  }
+
+  const change = (stored: string | undefined): string | typeof noChange => (stored === undefined ? noChange : next.text)
+  const { value, version } = await sessions.update<string>(key, change, lifetime(next.lifetimeMs + next.graceMs))
+  return value === undefined ? undefined : version
 }
 
 /** Writes a session. Returns false if another request has saved or destroyed it since `entry` was read. */
@@ -271,7 +305,11 @@ async function replace(sessions: Store, key: string, entry: SessionEntry, next: 
     if (!isUpToDate(entry, next)) await write(sessions, key, next, entry.version)
     return true
   } catch (error) {
-    if (error instanceof StoreError && error.code === 'ERR_VERSION') return false
+    if (isConflict(error)) return false
     throw error
   }
+}
+
+function isConflict(error: unknown): boolean {
+  return error instanceof StoreError && error.code === 'ERR_VERSION'
 }

@@ -61,6 +61,17 @@ export class OrderedAccess {
     }
   }
 
+  /** Like {@link write}, for a write that may take several attempts. Later operations wait until it has settled. */
+  async writeExclusively(key: string, write: () => Promise<void>): Promise<void> {
+    const waiting = this.#acquire(key, 'exclusive')
+    try {
+      if (waiting !== undefined) await waiting
+      await write()
+    } finally {
+      this.#release(key)
+    }
+  }
+
   /** Like {@link read} followed by {@link write}, with no other operation on the key in between. */
   async update<R>(store: Store, key: string, read: () => Promise<R>, write: (found: R) => Promise<void>) {
     if (!this.#isConsistent) return write(await read())

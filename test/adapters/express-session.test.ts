@@ -8,6 +8,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import type { StoreOptions } from '../../src/store/index.ts'
 import { Cluster } from '../support/cluster.ts'
+import { twoNodes } from './two-nodes.ts'
 
 declare module 'express-session' {
   interface SessionData {
@@ -44,6 +45,10 @@ async function serve(store: session.Store, options: Partial<SessionOptions> = {}
     '/gone',
     say((request) => request.session.destroy(undefined as never) && ''),
   )
+  app.get('/rename', ({ session }, response) => {
+    session.user = 'Grace'
+    app.emit('slow', () => response.end())
+  })
   app.get('/slow', (_request, response) => void app.emit('slow', () => response.end()))
   const failed: ErrorRequestHandler = ({ code }, _request, response, _next) => void response.status(500).send(code)
   app.use(failed)
@@ -239,4 +244,48 @@ it('saves a Fastify session only while its generation is stored, and keeps a fix
   await store.set('id', { cookie })
   expect(await Promise.all([save('id', 'first'), save('id', 'second')])).toEqual([undefined, 'ENOENT'])
   expect((await store.get('id'))?.cookie).toEqual(JSON.parse(JSON.stringify(cookie)))
+})
+
+describe.each([false, true])('a slow request that saves its session (resave: %s)', (resave) => {
+  it.each([
+    ['/rename', '/out', 'undefined'],
+    ['/slow', '/out', 'undefined'],
+    ['/rename', '/remember', 'Grace'],
+    ['/rename', '/', 'Grace'],
+  ])('in %s, while another node serves %s, leaves the user %s', async (slowPath, otherPath, user) => {
+    await using scene = await twoNodes()
+    await using first = await serve(new TsunagiSessionStore(scene.a), { resave })
+    await using second = await serve(new TsunagiSessionStore(scene.b), { resave })
+    const { cookie } = await first.get('/in')
+
+    const slow = second.get(slowPath, cookie)
+    const [finish] = await once(second.app, 'slow')
+    await first.get(otherPath, cookie)
+    finish()
+    expect((await slow).status).toBe(200)
+    expect((await first.get('/', cookie)).text).toBe(user)
+  })
+})
+
+it('does not revive a destroyed session through an object that it has returned or saved', async () => {
+  await using scene = await twoNodes()
+  const store = new TsunagiSessionStore(scene.b)
+  const saved = { user: 'Ada' }
+  await store.set('id', saved)
+  const loaded = await store.get('id')
+  await store.destroy('id')
+
+  for (const old of [saved, loaded]) await store.set('id', old)
+  expect(await store.get('id')).toBeNull()
+  await store.set('rotated', loaded)
+  await store.set('id', { user: 'Grace' })
+  expect([await store.get('rotated'), await store.get('id')]).toEqual([{ user: 'Ada' }, { user: 'Grace' }])
+})
+
+it('keeps the expiry of a cookie that lasts a century', async () => {
+  await using scene = await twoNodes()
+  const store = new TsunagiSessionStore(scene.a)
+  const originalMaxAge = 100 * 365 * 24 * HOUR
+  await store.set('id', { cookie: { originalMaxAge, expires: new Date(Date.now() + originalMaxAge) } })
+  expect(Math.abs((await store.get('id')).cookie.expires - Date.now() - originalMaxAge)).toBeLessThan(MINUTE)
 })
