@@ -119,7 +119,7 @@ export class TsunagiSessionStore extends SessionStore {
       const key = storeKey(id)
       const next = encoded()
       const remember = (version: Version | undefined): void => {
-        if (version !== undefined && Object(session) === session) this.#origins.set(session, { key, version })
+        if (version !== undefined && new Object(session) === session) this.#origins.set(session, { key, version })
       }
       const origin = this.#origins.get(session)
       if (origin?.key !== key || next.lifetimeMs <= 0) {
@@ -274,7 +274,12 @@ function isUpToDate({ value, expiresAt }: SessionEntry, { text, lifetimeMs, grac
 }
 
 /** Returns the new version, or undefined if the session has expired and was deleted instead. */
-async function write(sessions: Store, key: string, next: EncodedSession, expected?: Version): Promise<Version | undefined> {
+async function write(
+  sessions: Store,
+  key: string,
+  next: EncodedSession,
+  expected?: Version,
+): Promise<Version | undefined> {
   const { text, lifetimeMs, graceMs } = next
   const condition = expected && { expected }
   if (lifetimeMs > 0) return await sessions.put(key, text, { ...condition, ...lifetime(lifetimeMs + graceMs) })
@@ -287,7 +292,12 @@ async function write(sessions: Store, key: string, next: EncodedSession, expecte
  *
  * @param known the version that is probably current, which saves a read
  */
-async function overwrite(sessions: Store, key: string, next: EncodedSession, known: Version): Promise<Version | undefined> {
+async function overwrite(
+  sessions: Store,
+  key: string,
+  next: EncodedSession,
+  known: Version,
+): Promise<Version | undefined> {
   try {
     return await write(sessions, key, next, known)
   } catch (error) {

@@ -5,7 +5,7 @@ import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
 import { isRoleKey } from '../engine/role-rules.ts'
-import { HIDDEN_PREFIX, BRANCHES, SERVICE_PREFIX, serviceHeadKey } from '../engine/service-keys.ts'
+import { BRANCHES, HIDDEN_PREFIX, SERVICE_PREFIX, serviceHeadKey } from '../engine/service-keys.ts'
 
 /** A key with its value, as it appears in a backup file and in messages between the command and a node. */
 export interface BackupEntry {

@@ -1,18 +1,11 @@
 import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
 import type { Entry } from '../engine/engine.ts'
 import { isIncomplete } from '../engine/service-history.ts'
-import { IMPORT_MARKER_KEY, EXPORT_PROBE_KEY, serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
+import { EXPORT_PROBE_KEY, IMPORT_MARKER_KEY, serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { readActor } from './actor-export.ts'
-import {
-  type BackupEntry,
-  backupError,
-  isHeadKey,
-  isPortable,
-  paginate,
-  toBackupEntry,
-} from './backup-entry.ts'
+import { type BackupEntry, backupError, isHeadKey, isPortable, paginate, toBackupEntry } from './backup-entry.ts'
 
 /** What is known about an export when it starts. */
 export interface ExportInfo {

@@ -1,8 +1,8 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
-import { IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
 import type { EngineOptions, ReadyOptions, StoreEngine } from '../engine/engine.ts'
+import { IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 
 const IMPORT_CHECK_INTERVAL_MS = 250

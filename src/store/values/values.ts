@@ -178,7 +178,8 @@ export class Values {
    *
    * With `compute`, this is a read-through cache with stampede protection: a missing value is computed once in the
    * whole cluster while all other callers wait for the result. If the computing node crashes or takes too long, another
-   * caller takes over. A stale value is returned immediately and recomputed in the background.
+   * caller takes over. A stale value is returned immediately and recomputed in the background. Without a
+   * quorum, each node computes a missing value for its own callers, and does not store it.
    *
    * @throws any error from `compute` if it ran on this node, or otherwise StoreError `ERR_COMPUTE` with that error's
    *   message. Nothing is stored in either case
