@@ -7,6 +7,12 @@ import { DirectoryLock, Heartbeats } from '../../../../src/engines/embedded/disk
 import type { Store } from '../../../../src/store/store.ts'
 import { DiskStage } from './disk-stage.ts'
 
+async function reopen(stage, name) {
+  const store = stage.open(name)
+  await stage.finish(store.ready())
+  return store
+}
+
 describe('a store', () => {
   it('reports a stalled flush, and recovers when it returns', async () => {
     await using stage = await DiskStage.start(['a'])
@@ -23,7 +29,7 @@ describe('a store', () => {
     await stage.until(() => store.status.failure === undefined)
     await stage.finish(store.put('after', 1))
     await stage.finish(store.close())
-    expect([...stage.open('a').keys()]).toEqual(['before', 'late', 'after'])
+    expect([...(await reopen(stage, 'a')).keys()]).toEqual(['before', 'late', 'after'])
   })
 
   it('reports a slow disk once, until it is fast again', async () => {
@@ -142,7 +148,7 @@ describe('a store', () => {
     await stage.finish(store.delete('first'))
 
     await stage.finish(store.close())
-    expect([...stage.open('a').keys()]).toEqual(['second', 'pending'])
+    expect([...(await reopen(stage, 'a')).keys()]).toEqual(['second', 'pending'])
     expect(stage.cluster.lines('error', '')).toEqual([])
   })
 
@@ -173,7 +179,7 @@ describe('a store', () => {
       }
       await stage.finish(store.close())
       stage.disk.repair()
-      expect([...stage.open('a').keys()]).toEqual(['first', 'second', 'third'])
+      expect([...(await reopen(stage, 'a')).keys()]).toEqual(['first', 'second', 'third'])
       expect(stage.cluster.lines('error', 'deleted or truncated')).toEqual([expect.stringContaining(file)])
     })
   })
@@ -198,7 +204,7 @@ describe('a store', () => {
     if (hasRoom) stage.disk.repair()
     await stage.finish(store.close())
     stage.disk.repair()
-    expect(stage.open('a').has('k')).toBe(hasRoom)
+    expect((await reopen(stage, 'a')).has('k')).toBe(hasRoom)
     expect(stage.cluster.lines('error', 'without saving')).toHaveLength(hasRoom ? 0 : 1)
   })
 
@@ -250,7 +256,7 @@ describe('a store', () => {
     if (isRepaired) stage.disk.repair()
     await stage.finish(b.close())
     stage.disk.repair()
-    expect(stage.open('b').has('k')).toBe(isRepaired)
+    expect((await reopen(stage, 'b')).has('k')).toBe(isRepaired)
     expect(stage.cluster.lines('error', 'without saving')).toHaveLength(isRepaired ? 0 : 1)
   })
 
