@@ -1,6 +1,6 @@
 /**
- * `node bench/actors/call-cpu.mjs [--calls 2000] [--rounds 41]`: the CPU time of an actor call, against the last release.
- * Needs `npm run build` and `scripts/released-setup.sh` in the root first.
+ * `node bench/actors/call-cpu.mjs [--calls 2000] [--rounds 41] [--rows 0]`: the CPU time of an actor call, against the
+ * last release. `--rows` adds objects to each state. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Each build runs one node that calls its own actors, so the network does not hide a difference. The rounds alternate
  * between the builds, and each ratio is the median over the rounds.
@@ -16,19 +16,30 @@ const ACTORS = 50
 const WARM_UP_ROUNDS = 5
 
 const { values } = parseArgs({
-  options: { calls: { type: 'string', default: '2000' }, rounds: { type: 'string', default: '41' } },
+  options: {
+    calls: { type: 'string', default: '2000' },
+    rounds: { type: 'string', default: '41' },
+    rows: { type: 'string', default: '0' },
+  },
 })
 
 /** @param {typeof current} build */
 async function start({ Actor, silentLogger, startNode }) {
   class Counter extends Actor {
     /** @override */
-    state = { count: 0, tags: ['new'] }
+    state = { count: 0, tags: ['new'], rows: /** @type {object[]} */ ([]) }
+    /** @override */
+    onStart() {
+      for (let id = 0; id < Number(values.rows); id++) this.state.rows.push({ id, name: 'row' })
+    }
     read() {
       return this.state.count
     }
     write() {
       return ++this.state.count
+    }
+    replace() {
+      this.state.tags = [String(this.write())]
     }
   }
 
@@ -38,7 +49,7 @@ async function start({ Actor, silentLogger, startNode }) {
   /** @type {import('../../dist/index.js').RemoteActor<Counter>[]} */
   const counters = Array.from({ length: ACTORS }, (_, id) => node.actor('Counter', String(id)))
 
-  /** Returns the microseconds of CPU time for one round. @param {'read' | 'write'} method */
+  /** Returns the microseconds of CPU time for one round. @param {'read' | 'write' | 'replace'} method */
   async function measure(method) {
     const before = process.cpuUsage()
     await Promise.all(
@@ -55,7 +66,7 @@ async function start({ Actor, silentLogger, startNode }) {
 const released = await start(createRequire(`${RELEASED_DIR}/package.json`)('tsunagi'))
 const today = await start(current)
 
-for (const method of /** @type {const} */ (['read', 'write'])) {
+for (const method of /** @type {const} */ (['read', 'write', 'replace'])) {
   const ratios = []
   for (let round = -WARM_UP_ROUNDS; round < Number(values.rounds); round++) {
     const cpu = new Map()

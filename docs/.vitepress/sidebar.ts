@@ -73,7 +73,6 @@ export const sidebar: Section[] = [
       { text: 'Alarms and tasks', link: '/actors/alarms-and-tasks' },
       { text: 'WebSockets', link: '/actors/websockets' },
       { text: 'Manage actors', link: '/actors/managing' },
-      { text: 'Actor warnings', link: '/actors/warnings' },
     ],
   },
   {

@@ -107,25 +107,6 @@ describe('a host', () => {
     expect(await log.items()).toEqual(range(200))
   })
 
-  it('does not encode the state for a read-only method', async () => {
-    let reads = 0
-    class Catalog extends Actor {
-      static override readOnly = ['size']
-      override state = {
-        get watched() {
-          return ++reads > 0
-        },
-      }
-      size(): number {
-        return reads
-      }
-    }
-    const { caller } = await startHosts({ Catalog })
-    const catalog = caller.actor<Catalog>('Catalog', 'a')
-
-    expect(await catalog.size()).toBe(await catalog.size())
-  })
-
   it('reports its slowest actors, including one whose method is still running', async () => {
     const release = deferred()
     class Sleeper extends Actor {

@@ -289,6 +289,7 @@ describe('an actor', () => {
         this.setAlarm(5)
         this.runInBackground(() => this.runExclusive(() => this.join('bot')))
       }
+      override onAlarm(): void {}
       async whenJoined(): Promise<number | null> {
         await this.waitForState(() => this.state.players.has('bot'))
         return this.alarm

@@ -82,14 +82,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     return this.host.environment.clock.fake
   }
 
-  warnOnce(kind: string, message: string): void {
-    this.host.problems.warnOnce(this, kind, message)
-  }
-
   setAlarm(time: number | null): void {
-    if (time !== null && this.actor?.onAlarm === this.type.emptyAlarmHook) {
-      this.warnOnce('alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
-    }
     if (this.turn !== undefined) this.alarm = time
     else void this.runExclusive(() => this.setAlarm(time))
   }
@@ -102,7 +95,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     }
     if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) {
       const message = 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first'
-      return this.warnOnce('outdated deletion', message)
+      return this.host.problems.warnOnce(this, 'outdated deletion', message)
     }
     this.usedTasks?.checkDeletion(this.turn)
     this.turn.deletesActor = true

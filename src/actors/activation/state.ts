@@ -1,12 +1,13 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
-import { decodeValue, restoreValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
+import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
-import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
+import { checkRestored, findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import { snapshotState } from '../records/snapshot.ts'
-import { findSharedObject, ReplacedObjects, SharedDefaults } from '../records/state-graph.ts'
+import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
+import { copyValue, lostWriteError, OwnedValue } from '../records/owned-value.ts'
+import { LinkedState, snapshotState, snapshotWithLinks } from '../records/snapshot.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import type { ReportingHost } from '../runtime/problems.ts'
 
@@ -19,31 +20,47 @@ interface StateOwner {
   stop(): void
 }
 
-/** Loads, snapshots and rolls back the `state` of one instance, and reports changes that would not be stored. */
+/** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
 export class ActorState {
   /** The state after the last successful turn. */
   #snapshot: EncodedTerm
+  /** The result of {@link ActorState.encode}, until its turn has been kept or rolled back. */
+  #next: { readonly graph: ObjectGraph; readonly snapshot: EncodedTerm } | undefined
+  /** A migration counts as a change of the first turn, so that its result is committed. Added defaults do not. */
+  #isMigrated = false
   readonly #host: ReportingHost
   readonly #activation: StateOwner
-  readonly #actor: HostedActor
-  #replaced: ReplacedObjects | undefined
+  readonly #state: OwnedValue
 
   /** @throws EncodeError, DecodeError; any error from the class's migration */
   constructor(host: ReportingHost, activation: StateOwner, actor: HostedActor, stored: EncodedTerm | undefined) {
     this.#host = host
     this.#activation = activation
-    this.#actor = actor
-    SharedDefaults.of(activation.type.Class).addInitial(actor.state)
-    this.#snapshot = stored === undefined ? this.#takeSnapshot(actor.state, NO_STATE) : this.#load(stored)
+
+    const initial = actor.state
+    const loaded = stored === undefined ? copyValue(initial, this.#types) : this.#load(stored, initial)
+    const state = new OwnedValue(loaded, this.#types)
+    state.watchInitial(initial)
+    this.#state = state
+    this.#snapshot = stored ?? NO_STATE
+    if (!this.#isMigrated) this.#snapshot = this.#takeSnapshot(state.scan())
+
+    // A field initializer defines its property, so it would hide an accessor of the base class.
+    Object.defineProperty(actor, 'state', {
+      get: () => state.value,
+      set: (value: unknown) => {
+        state.value = value
+      },
+    })
   }
 
   get #types(): TypeRegistry | undefined {
     return this.#host.environment.types
   }
 
-  #takeSnapshot(state: unknown, previous: EncodedTerm): EncodedTerm {
+  #takeSnapshot({ root, links }: ObjectGraph, previous = this.#snapshot): EncodedTerm {
     try {
-      return snapshotState(state, previous, this.#types)
+      return snapshotWithLinks(root, links, previous, this.#types)
     } catch (error) {
       if (!hasCode(error, 'ERR_ENCODE')) throw error
       const { message, path = '' } = error as Partial<EncodeError>
@@ -52,34 +69,39 @@ export class ActorState {
     }
   }
 
-  #load(stored: EncodedTerm): EncodedTerm {
+  #decode(snapshot: EncodedTerm): unknown {
+    const state = decodeValue(snapshot.bytes, VALUE_TERMS, this.#types)
+    if (snapshot instanceof LinkedState) applyLinks(state, decodeValue(snapshot.links.bytes) as Link[])
+    return state
+  }
+
+  #load(stored: EncodedTerm, initial: unknown): unknown {
     const { id, type } = this.#activation
-    const initial = this.#actor.state
-    const decoded = restoreValue(stored.bytes, this.#types)
-    const migrated = type.migrate?.(decoded, id) ?? decoded
+    const decoded = checkRestored(this.#decode(stored))
+    // A migration may add a shared constant.
+    const migrated = type.migrate === undefined ? decoded : copyValue(type.migrate(decoded, id) ?? decoded, this.#types)
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
     }
-    const state = isPlainObject(migrated) && isPlainObject(initial) ? { ...initial, ...migrated } : migrated
+    this.#isMigrated =
+      type.migrate !== undefined && this.#takeSnapshot(ObjectGraph.of(migrated, this.#types), stored) !== stored
 
-    this.#actor.state = state
-    this.#replaced = new ReplacedObjects(this.#types)
-    this.#replaced.addInitial(initial, state)
-
-    // A migration counts as a change of the first turn, so that its result is committed. Added defaults do not.
-    const isMigrated = type.migrate !== undefined && this.#takeSnapshot(migrated, stored) !== stored
-    return isMigrated ? stored : this.#takeSnapshot(state, stored)
+    if (!isPlainObject(migrated) || !isPlainObject(initial)) return migrated
+    return { ...(copyValue(initial, this.#types) as object), ...migrated }
   }
 
-  /** Called between turns. Returns whether this was a thorough check, which also encodes the state. */
-  checkBetweenTurns(now: number, isLast: boolean): boolean {
+  /**
+   * Called between turns, where no turn can be failed for a mistake. Returns whether it has found that the state has
+   * changed, which it checks only for a sample of the calls, unless `isThorough` is set.
+   */
+  checkBetweenTurns(now: number, isThorough: boolean): boolean {
     const { problems } = this.#host
-    const path = this.#replaced?.findWrite(this.#actor.state)
-    if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', describeLostWrite(path))
-    if (!isLast && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return false
-    if (this.#isUnchanged()) return true
+    const path = this.#state.findLostWrite()
+    if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', lostWriteError('this.state', path).message)
+    if (!isThorough && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return false
+    if (this.#isUnchanged()) return false
 
-    const message = 'its state changed outside a turn or in a readOnly method, so the change can be lost'
+    const message = 'its state changed outside a turn, so the change can be lost'
     problems.warnOnce(this.#activation, 'outside', `${message}. Use runExclusive() in timers, listeners and streams`)
     return true
   }
@@ -87,46 +109,38 @@ export class ActorState {
   /**
    * Encodes the state after a successful turn. Returns undefined if the state is unchanged.
    *
-   * @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE`
+   * @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE`, `ERR_UNSUPPORTED`
    */
-  encode(turnName: string, isThorough: boolean): EncodedTerm | undefined {
-    const { state } = this.#actor
+  encode(turnName: string, isReadOnly: boolean): EncodedTerm | undefined {
     const { address } = this.#activation
-    const encoded = this.#takeSnapshot(state, this.#snapshot)
-    const path = this.#replaced?.findWrite(state)
-    if (path !== undefined) this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', describeLostWrite(path)))
+    const graph = this.#state.scan()
+    const snapshot = this.#isMigrated || this.#state.mayDiffer(graph) ? this.#takeSnapshot(graph) : this.#snapshot
+    const path = this.#state.findLostWrite()
+    if (path !== undefined) this.#fail(turnName, lostWriteError('this.state', path))
 
-    if (isThorough) this.#warnOfSharedObjects(state)
-    if (encoded === this.#snapshot) return undefined
+    this.#next = { graph, snapshot }
+    if (snapshot === this.#snapshot) return undefined
+    if (isReadOnly) {
+      const message = `${turnName}() changed the state of ${address}. Change a copy, or remove the method from readOnly`
+      this.#fail(turnName, new TsunagiError('ERR_UNSUPPORTED', message))
+    }
 
     // A state that is over a lowered limit may still shrink.
-    const { length } = encoded.bytes
+    const { length } = snapshot.bytes
     const { actorStateBytes } = this.#host.environment.limits
-    if (length <= actorStateBytes || length < this.#snapshot.bytes.length) return encoded
+    if (length <= actorStateBytes || length < this.#snapshot.bytes.length) return snapshot
     const message = `the state of ${address} would have ${length} bytes, and the limit is ${actorStateBytes}`
     const advice = 'Keep large data in the storage of a StorageActor'
     return this.#fail(turnName, new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes). ${advice}`))
   }
 
-  #warnOfSharedObjects(state: unknown): void {
-    const { problems } = this.#host
-    const paths = findSharedObject(state)
-    if (paths !== undefined) {
-      const message = `${paths.join(' and ')} are the same object, but will be separate copies after a restart`
-      problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
-    }
-
-    const path = SharedDefaults.of(this.#activation.type.Class).findWrite(this.#activation.address, state)
-    if (path !== undefined) {
-      const message = `${path} has changed, but several actors of this class share that object, so they store each other's data`
-      const advice = 'Give each actor new objects from a function, as in state = createDefaults()'
-      problems.warnOnce(this.#activation, 'shared defaults', `${message}. ${advice}`)
-    }
-  }
-
-  /** Adopts the result of {@link ActorState.encode}. */
-  keep(snapshot: EncodedTerm): void {
-    this.#snapshot = snapshot
+  /** Adopts what {@link ActorState.encode} has found, if the turn has called it. */
+  keep(): void {
+    if (this.#next === undefined) return
+    this.#state.save(this.#next.graph)
+    this.#snapshot = this.#next.snapshot
+    this.#next = undefined
+    this.#isMigrated = false
   }
 
   /** See {@link EncodedTerm.detach}. */
@@ -134,22 +148,18 @@ export class ActorState {
     this.#snapshot.detach()
   }
 
-  /** Replaces the objects that a failed turn has changed. The others are kept, because the actor may refer to them. */
+  /** Undoes a failed turn's changes in place, because the actor may refer to the state's objects. */
   rollBack(): void {
-    // Nothing is lost if a failed turn has written to a replaced object.
-    this.#replaced?.findWrite(this.#actor.state)
-    if (this.#isUnchanged()) return
-
-    this.#replaced ??= new ReplacedObjects(this.#types)
-    const restored = decodeValue(this.#snapshot.bytes, VALUE_TERMS, this.#types)
-    this.#actor.state = this.#replaced.restore(this.#actor.state, restored)
+    this.#next = undefined
+    const hadChanged = this.#state.rollBack(() => this.#decode(this.#snapshot))
     // No method may see a value that its type could not restore. The next start reports the error.
-    if (findTypeFailure(this.#actor.state) !== undefined) this.#activation.stop()
+    if (hadChanged && findTypeFailure(this.#state.value) !== undefined) this.#activation.stop()
   }
 
   #isUnchanged(): boolean {
     try {
-      return snapshotState(this.#actor.state, this.#snapshot, this.#types) === this.#snapshot
+      const graph = this.#state.scan()
+      return !this.#state.mayDiffer(graph) || this.#takeSnapshot(graph) === this.#snapshot
     } catch {
       return false
     }
@@ -160,9 +170,4 @@ export class ActorState {
     this.#host.problems.failed(this.#activation.address, turnName, error)
     throw error
   }
-}
-
-function describeLostWrite(path: string): string {
-  const message = `a write went to an old copy of ${path}, which a restart or a rollback has replaced`
-  return `${message}. Read this.state on each use, and do not keep its parts in fields or share them between actors`
 }

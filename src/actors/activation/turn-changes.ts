@@ -31,10 +31,6 @@ interface Instance {
   isDeleted: boolean
 }
 
-export function isReadOnly({ readOnly }: HostedClass, turn: Turn): boolean {
-  return turn instanceof CallTurn && (readOnly.has(turn.name) || isStopRequest(turn))
-}
-
 /**
  * Snapshots the result and the state after a successful turn, and schedules a commit if anything has changed. If either
  * cannot be encoded, the turn fails instead. Returns whether anything has changed.
@@ -50,7 +46,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   let state: EncodedTerm | undefined
   try {
     if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn, type.name, host.environment)
-    if (!isReadOnly(type, turn) && !turn.deletesActor) state = activation.state?.encode(turn.label, turn.isSampled)
+    if (!isStopRequest(turn) && !turn.deletesActor) state = activation.state?.encode(turn.label, turn.isReadOnly)
     activation.connections?.prepare(turn, state !== undefined || activation.alarm !== record.alarm)
   } catch (error) {
     if (turn instanceof CallTurn) discardResult(turn.outcome)
@@ -58,6 +54,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
     return false
   }
 
+  activation.state?.keep()
   let hasWrites = false
   if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
 
@@ -70,7 +67,6 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
     record.clear(isLostSocket)
     activation.alarm = null
   } else if (state !== undefined) {
-    activation.state?.keep(state)
     weight = ChangeWeight.state
     record.state = state
   } else if (activation.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false
@@ -93,10 +89,10 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
 
 /** Undoes a failed turn. */
 export function rollBack(activation: Instance, turn: Turn): void {
-  const { address, host, record, type } = activation
+  const { address, host, record } = activation
   for (const effect of turn.effects?.toReversed() ?? []) effect.rollBack?.()
   activation.alarm = record.alarm
-  if (!isReadOnly(type, turn)) activation.state?.rollBack()
+  if (!isStopRequest(turn)) activation.state?.rollBack()
   if (turn.firesAlarm) {
     record.alarmCrashes = undefined
     host.problems.alarmFailed(address, ++record.alarmFailures, turn.outcome)

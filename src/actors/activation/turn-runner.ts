@@ -23,7 +23,7 @@ import { admit, isConnectionEvent, isStopRequest, measureBacklog, shedLateCalls 
 import type { Backlog } from './backlog.ts'
 import { mustRun, saveReply } from './call-replies.ts'
 import { HostedContext } from './hosted-context.ts'
-import { isReadOnly, keepChanges, rollBack } from './turn-changes.ts'
+import { keepChanges, rollBack } from './turn-changes.ts'
 
 /** The host of a {@link TurnRunner}. */
 export interface TurnHost extends TaskHost {
@@ -141,8 +141,10 @@ export abstract class TurnRunner<Host extends TurnHost> extends HostedContext<Ho
     turn.state = 'running'
     turn.isBlocking = this.type.isSlow(turn.name)
     if (turn.isBlocking) this.host.environment.later(() => (turn.isBlocking = false))
-    if (!isReadOnly(this.type, turn))
-      turn.isSampled = this.state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
+    const isReadOnly = turn instanceof CallTurn && this.type.readOnly.has(turn.name)
+    const hasPendingChange = this.state?.checkBetweenTurns(turn.startedAt, isReadOnly || turn.name === STOP)
+    turn.isReadOnly = isReadOnly && !hasPendingChange
+    this.connections?.turnStarted()
 
     // Without async tracking, all of the actor's code is attributed to the running turn. That would be wrong if other
     // code, such as background work, can run meanwhile.

@@ -1,6 +1,6 @@
 import { type FakeTime, systemClock } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { fn, warnOnce } from '../../base/options.ts'
+import { fn, rejectArgument } from '../../base/options.ts'
 import { matchAcrossCopies, sharedAcrossCopies } from '../../base/package-copies.ts'
 import { pause } from '../../base/wait.ts'
 import type { TypedCallOptions } from '../../calls/caller/call-settings.ts'
@@ -13,7 +13,7 @@ import type { PubSubOptions } from '../../pubsub/pubsub-options.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
-import { type MistakeReporter, warnIfAsync, warnOfEarlyTime, warnOfIgnoredArgument } from './argument-warnings.ts'
+import { rejectEarlyTime, synchronous } from './argument-checks.ts'
 import { currentRun } from './background-run.ts'
 import type { ConnectedActorMember, ConnectionList } from './connection.ts'
 import { MemoryTasks, type TaskBackend } from './task-backend.ts'
@@ -61,7 +61,7 @@ export interface StorageBackend {
 }
 
 /** What a host provides to an actor. */
-export interface ActorContext extends MistakeReporter {
+export interface ActorContext {
   readonly id: string
   readonly node: ActorNode
   readonly fence: number
@@ -113,12 +113,13 @@ export function createActor(Class: new () => Actor, context: ActorContext): Acto
  * await node.actor<Counter>('Counter', 'visits').add(1)
  */
 export abstract class Actor {
-  /** The names of methods that never change the state. They skip the check for changes, which encodes the state. */
+  /** The names of methods that never change the state. One that does fails with `ERR_UNSUPPORTED`. */
   static readOnly: readonly string[] = []
 
   /**
    * The data that outlives this instance. It is committed before a method's reply is sent, and restored if the method
-   * throws. Top-level fields of the initial value that the stored state lacks are added to it.
+   * throws. Top-level fields of the initial value that the stored state lacks are added to it. A host copies whatever is
+   * assigned to `state`, so edit `this.state` rather than the object that you assigned.
    */
   state?: unknown
   readonly #context: ActorContext
@@ -165,13 +166,18 @@ export abstract class Actor {
    * wakes the actor if it has stopped.
    *
    * @param time a date, or milliseconds since 1970. A time in the past, such as 0, is due immediately.
+   * @throws OptionError for a time that looks like a delay or like seconds; TsunagiError `ERR_UNSUPPORTED` if the class
+   *   has no `onAlarm`
    */
   protected setAlarm(time: Date | number | null): void
   protected setAlarm(time: Date | number | null, ignored?: unknown): void {
     const at = time instanceof Date ? time.getTime() : time
     if (at !== null && !Number.isFinite(at)) throw new OptionError('time', time, 'a date, a timestamp or null')
-    if (at !== null) warnOfEarlyTime(this.#context, 'setAlarm()', at)
-    if (ignored !== undefined) warnOfIgnoredArgument(this.#context, 'setAlarm()')
+    if (at !== null) rejectEarlyTime('time', at)
+    rejectArgument(ignored, 'setAlarm()', 'For a timer with data, use defineTask()')
+    if (at !== null && this.onAlarm === Actor.prototype.onAlarm) {
+      throw new TsunagiError('ERR_UNSUPPORTED', 'setAlarm() would have no effect: add an onAlarm() method to the class')
+    }
     this.#context.setAlarm(at === null ? null : (this.#context.fakeTime?.fromDate(at) ?? at))
   }
 
@@ -195,7 +201,12 @@ export abstract class Actor {
    */
   protected runInBackground(work: (signal: AbortSignal) => unknown): AbortController
   protected runInBackground(work: (signal: AbortSignal) => unknown, ignored?: unknown): AbortController {
-    if (isPlainObject(ignored)) warnOfIgnoredArgument(this.#context, 'runInBackground()')
+    if (isPlainObject(ignored))
+      rejectArgument(
+        ignored,
+        'runInBackground()',
+        'For a delay, use defineTask(). To stop the work, abort its controller',
+      )
     return this.#context.runInBackground(fn(work, 'work'))
   }
 
@@ -208,7 +219,8 @@ export abstract class Actor {
    */
   protected runExclusive<T>(work: () => T): Promise<Awaited<T>>
   protected runExclusive<T>(work: () => T, ignored?: unknown): Promise<Awaited<T>> {
-    if (isPlainObject(ignored)) warnOfIgnoredArgument(this.#context, 'runExclusive()')
+    if (isPlainObject(ignored))
+      rejectArgument(ignored, 'runExclusive()', 'Set `turnTimeout` in hostActors(), or use this.signal')
     return this.#context.runExclusive(fn<() => T>(work, 'work'))
   }
 
@@ -217,10 +229,10 @@ export abstract class Actor {
    * A method that awaits it blocks the change that it waits for.
    *
    * @param condition must be synchronous
-   * @throws TsunagiError `ERR_ACTOR_STOPPED`; the signal's reason
+   * @throws OptionError; TsunagiError `ERR_ACTOR_STOPPED`; the signal's reason
    */
   protected waitForState(condition: () => boolean, signal?: AbortSignal): Promise<void> {
-    return this.#context.waitForState(warnIfAsync(this.#context, fn(condition, 'condition')), signal)
+    return this.#context.waitForState(synchronous(fn(condition, 'condition')), signal)
   }
 
   /** Runs before the first method, with the stored state. If it throws, the waiting calls fail with its error. */
@@ -257,10 +269,6 @@ class DetachedContext implements ActorContext {
 
   get node(): never {
     throw new TsunagiError('ERR_UNSUPPORTED', 'this actor has no node, because it was created with `new`')
-  }
-
-  warnOnce(_kind: string, message: string): void {
-    warnOnce(message, 'TSUNAGI_ACTOR_ARGUMENT')
   }
 
   setAlarm(time: number | null): void {

@@ -1,7 +1,6 @@
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { rejectArgument, rejectUnknownOptions } from '../../base/options.ts'
 import { matchAcrossCopies } from '../../base/package-copies.ts'
 import { contextOf } from './actor.ts'
-import { warnOfIgnoredArgument } from './argument-warnings.ts'
 import type { Connection, ConnectionMessage, ConnectionSelection } from './connection.ts'
 import { StorageActor } from './storage-actor.ts'
 
@@ -40,8 +39,9 @@ export abstract class ConnectedActor<Data = unknown> extends StorageActor {
     message: ConnectionMessage | ArrayBuffer,
     options?: { readonly except?: ConnectionSelection | undefined },
   ): void {
-    if (options !== undefined) rejectUnknownOptions(options, ['except'])
-    if (options instanceof Set) warnOfIgnoredArgument(contextOf(this), 'broadcast()')
+    if (options instanceof Set || Array.isArray(options))
+      rejectArgument(options, 'broadcast()', 'Pass { except: connections }')
+    rejectUnknownOptions(options, ['except'])
     contextOf(this).connections?.broadcast(message, options?.except)
   }
 

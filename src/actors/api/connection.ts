@@ -20,7 +20,10 @@ export type ConnectionDataArgument<A> = A extends { readonly '~connectionData': 
 export interface Connection<Data = unknown> {
   /** Unique in the cluster, and the same in every instance of the actor. */
   readonly id: string
-  /** Initially a copy of the value passed to `node.connectActor`. It is committed and rolled back with the state. */
+  /**
+   * Initially a copy of the value passed to `node.connectActor`. It is committed and rolled back with the state, and an
+   * assigned value is copied. Keep your own fields here, because a connection refuses new properties.
+   */
   data: Data
   /**
    * Sends a message once the current method or hook has been committed. Does nothing if the connection is closed.

@@ -1,9 +1,9 @@
 import { OptionError } from '../../base/errors.ts'
-import { boolean, integer, resolveOptions } from '../../base/options.ts'
+import { boolean, integer, rejectArgument, resolveOptions } from '../../base/options.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { LAST_CHARACTER } from '../../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
-import { type MistakeReporter, warnOfIgnoredArgument } from './argument-warnings.ts'
+import { rejectSecondArgument } from './argument-checks.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 
 /** With its prefix, a key must fit into the 1,024 bytes by which servers order keys. */
@@ -71,7 +71,7 @@ export abstract class StorageActor extends Actor {
   /** This actor's keys. `deleteSelf` deletes them too. An actor without a host keeps them in memory. */
   protected get storage(): ActorStorage {
     const context = contextOf(this)
-    this.#storage ??= new StorageSection(context.storage ?? memoryBackend(), APPLICATION_SECTION, context)
+    this.#storage ??= new StorageSection(context.storage ?? memoryBackend(), APPLICATION_SECTION)
     return this.#storage
   }
 }
@@ -80,27 +80,25 @@ export abstract class StorageActor extends Actor {
 export class StorageSection implements ActorStorage {
   readonly #backend: StorageBackend
   readonly #letter: string
-  readonly #reporter: MistakeReporter
 
-  constructor(backend: StorageBackend, letter: string, reporter: MistakeReporter = {}) {
+  constructor(backend: StorageBackend, letter: string) {
     this.#backend = backend
     this.#letter = letter
-    this.#reporter = reporter
   }
 
-  async get<T>(key: string, ignored?: unknown, collection?: unknown): Promise<T | undefined> {
-    if (isExtraArgument(ignored, collection)) warnOfIgnoredArgument(this.#reporter, 'storage.get()')
+  async get<T>(key: string, ...rest: unknown[]): Promise<T | undefined> {
+    rejectSecondArgument(rest, 'storage.get()', 'For a default, use (await storage.get(key)) ?? fallback')
     const bytes = await this.#backend.read(this.#letter + checkKey(key))
     return bytes && (restoreValue(bytes, this.#backend.types) as T)
   }
 
   put(key: string, value: unknown, ignored?: unknown): void {
-    if (ignored !== undefined) warnOfIgnoredArgument(this.#reporter, 'storage.put()')
+    rejectArgument(ignored, 'storage.put()', 'Values never expire, so schedule a task that deletes the key')
     this.#backend.write(this.#letter + checkKey(key), encodeValue(value, this.#backend.types).bytes)
   }
 
-  delete(key: string, ignored?: unknown, collection?: unknown): void {
-    if (isExtraArgument(ignored, collection)) warnOfIgnoredArgument(this.#reporter, 'storage.delete()')
+  delete(key: string, ...rest: unknown[]): void {
+    rejectSecondArgument(rest, 'storage.delete()', 'Call it once for each key')
     this.#backend.write(this.#letter + checkKey(key), undefined)
   }
 
@@ -112,11 +110,6 @@ export class StorageSection implements ActorStorage {
     const entries = compareKeys(start, end) < 0 ? await this.#backend.list({ start, end, reverse, limit }) : []
     return new Map(entries.map(([key, bytes]) => [key.slice(1), restoreValue(bytes, this.#backend.types) as T]))
   }
-}
-
-/** Correct code such as `keys.map(storage.get, storage)` also passes a second argument, followed by the collection. */
-function isExtraArgument(second: unknown, third: unknown): boolean {
-  return second !== undefined && typeof third !== 'object'
 }
 
 function checkKey(key: unknown, option = 'key'): string {

@@ -1,7 +1,7 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, fn, instance, resolveOptions } from '../../base/options.ts'
 import { Actor, contextOf } from './actor.ts'
-import { warnOfEarlyTime, warnOfOptionsAsData, warnOfTimestampDelay } from './argument-warnings.ts'
+import { rejectEarlyTime, rejectOptionsAsData, rejectSecondArgument, rejectTimestampDelay } from './argument-checks.ts'
 import type { TaskBackend, TaskDefinition, TaskRun } from './task-backend.ts'
 import { checkTaskKey, checkTaskName, MAX_DUE_TIME, newTaskKey } from './task-format.ts'
 
@@ -85,17 +85,19 @@ export function defineTask<Data = void>(
       if (at !== undefined && delay !== undefined)
         throw new OptionError('delay', delay, 'no value, because `at` is set')
 
-      const [context, call] = [contextOf(actor), `schedule() of the task ${name}`]
-      if (at !== undefined) warnOfEarlyTime(context, call, at)
-      if (delay !== undefined) warnOfTimestampDelay(context, call, delay)
-      if (given === undefined && run.length === 0) warnOfOptionsAsData(context, call, data, run)
+      if (at !== undefined) rejectEarlyTime('at', at)
+      if (delay !== undefined) rejectTimestampDelay(delay)
+      if (given === undefined && run.length === 0) rejectOptionsAsData(name, data, run)
 
-      const time = at === undefined ? undefined : (context.fakeTime?.fromDate(at) ?? at)
+      const time = at === undefined ? undefined : (contextOf(actor).fakeTime?.fromDate(at) ?? at)
       const dueAt = time ?? Math.floor(tasks.now()) + Math.ceil(delay ?? 0)
       tasks.schedule(definition, key, data, Math.min(dueAt, MAX_DUE_TIME))
       return key
     },
-    cancel: (key) => tasks.cancel(name, checkTaskKey(key, 'key')),
+    cancel(key, ...rest: unknown[]) {
+      rejectSecondArgument(rest, 'cancel()', 'Call it once for each key')
+      tasks.cancel(name, checkTaskKey(key, 'key'))
+    },
   }
 }
 

@@ -27,7 +27,6 @@ import {
   selectedIds,
   snapshotMessage,
 } from './hosted-connection.ts'
-import { KeptData } from './kept-data.ts'
 import { type FrameSource, Outlet, PendingFrames } from './outlet.ts'
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
@@ -70,13 +69,12 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #storage: ActorStorage
   readonly #connections = new Map<string, HostedConnection>()
   readonly #outlets = new Map<string, Outlet>()
-  /** The connections that may differ from their snapshots. */
+  /** The connections that may differ from their snapshots. They are encoded after the next successful turn. */
   readonly #touched = new Set<HostedConnection>()
-  readonly #keptData = new KeptData({
-    store: (connection, turn) => this.#store(connection, turn),
-    encode: (connection) => this.#encode(connection),
-    warnOnce: (kind, message) => this.warnOnce(kind, message),
-  })
+  /** The connections whose data the actor has used. It may have kept a reference, so any turn can change them. */
+  readonly #exposed = new Set<HostedConnection>()
+  /** The connection whose hook is running. */
+  #subject: HostedConnection | undefined
   /** The output of the running turn. */
   #outbox: PendingFrames | undefined
   /**
@@ -166,28 +164,43 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     for (const outlet of this.#outlets.values()) outlet.stopped(isIdle)
   }
 
-  // The end of a turn
+  // The start and the end of a turn
 
-  /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  /** A failed turn must not undo what a timer has changed through `connection.data`, unless that cannot be stored. */
+  turnStarted(): void {
+    for (const connection of this.#touched) {
+      try {
+        this.#encode(connection)
+        connection.save()
+      } catch {
+        // The turn fails with this error, and its rollback undoes the change.
+      }
+    }
+  }
+
+  /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE` */
   prepare(turn: Turn, changesRecord: boolean): void {
     if (turn.deletesActor) return this.#dropAll(turn)
+    for (const connection of this.#exposed) if (connection.checkData()) this.#touched.add(connection)
     for (const connection of this.#touched) this.#store(connection, turn)
-    this.#keptData.check(turn, this.#touched)
 
-    const { subject } = this.#keptData
+    const subject = this.#subject
     const isTracked =
       this.#host.environment.canMerge && turn instanceof CallTurn && turn.header.lastChange !== undefined
     if (!isTracked || subject === undefined || !(changesRecord || this.#activation.storage.hasWrites)) return
     subject.lastChange = turn.header.number
-    if (this.#keptData.tryStore(subject, turn)) turn.outcome = true
+    if (this.#store(subject, turn)) turn.outcome = true
   }
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
     this.#outbox = undefined
     this.#joining = undefined
-    if (isError) this.#keptData.rollBack(this.#touched)
-    else if (this.#touched.size > 0) this.#touched.clear()
-    this.#keptData.turnEnded()
+    this.#subject = undefined
+    if (isError) for (const connection of this.#exposed) connection.rollBack()
+    else if (this.#touched.size > 0) {
+      for (const connection of this.#touched) connection.save()
+      this.#touched.clear()
+    }
     if (name === 'onStart' && !isError) this.#started(actor as object)
   }
 
@@ -234,10 +247,6 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     )
   }
 
-  warnOnce(kind: string, message: string): void {
-    this.#host.problems.warnOnce(this, kind, message)
-  }
-
   broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void {
     const skipped = except === undefined || except === null ? undefined : selectedIds(except)
     const all = this.list(this.#joining?.connection)
@@ -253,7 +262,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   close(connection: HostedConnection, status: CloseStatus): void {
     if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
     else if (connection.isOpen) {
-      this.#keptData.checkpoint(connection)
+      this.#turn.addEffect({ rollBack: () => (connection.closing = null) })
       this.#touched.add(connection)
       connection.closing = status
       if (this.#joining?.connection === connection) for (const [, sockets] of this.#joining.held) sockets.shift()
@@ -262,9 +271,9 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   }
 
   touch(connection: HostedConnection): void {
-    if (this.#activation.running !== undefined) this.#keptData.checkpoint(connection)
+    if (connection.isRemoved) return
     this.#touched.add(connection)
-    this.#keptData.add(connection)
+    this.#exposed.add(connection)
   }
 
   /** Outside a turn, output waits for the commits so far, like the items of a stream. */
@@ -274,7 +283,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (turn === undefined && isStopped) return this.#host.problems.warnOnce(this, 'late output', LATE_OUTPUT)
 
     const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
-    const greeted = turn?.name === CONNECT_METHOD || turn?.name === 'onReattach' ? this.#keptData.subject : undefined
+    const greeted = turn?.name === CONNECT_METHOD || turn?.name === 'onReattach' ? this.#subject : undefined
     for (const connection of recipients) {
       if (connection === greeted) this.#joining ??= { connection, held: [] }
       if (turn === undefined && connection === this.#joining?.connection) {
@@ -374,8 +383,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** The hook's result is dropped, because it would become the reply. */
   #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
     const turn = this.#turn
-    this.#keptData.subject = connection
-    this.#keptData.checkpoint(connection)
+    this.#subject = connection
     turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
     this.#host.problems.watchHook(this.address, hook, turn)
     const result = this.#actor?.[hook](connection, ...args)
@@ -426,7 +434,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   #remove(connection: HostedConnection): void {
     connection.isRemoved = true
     this.#connections.delete(connection.id)
-    this.#keptData.delete(connection)
+    this.#exposed.delete(connection)
     if (--connection.outlet.size === 0) this.#outlets.delete(connection.outlet.channel)
   }
 

@@ -1,13 +1,15 @@
 import { types } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { rejectArgument } from '../../base/options.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import { type MistakeReporter, warnOfIgnoredArgument } from '../api/argument-warnings.ts'
 import type { Connection, ConnectionMessage } from '../api/connection.ts'
 import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
+import { applyLinks, type Link } from '../records/object-graph.ts'
+import { lostWriteError, OwnedValue } from '../records/owned-value.ts'
 import { snapshotState } from '../records/snapshot.ts'
-import { ReplacedObjects } from '../records/state-graph.ts'
 import type { Outlet } from './outlet.ts'
 
 /** What a close frame has room for. */
@@ -20,16 +22,16 @@ export type StoredConnection = readonly [
   gateway: GatewayId,
   closing: CloseStatus | null,
   data: unknown,
-  /** Only the final item counts: see `markOutdated`. */
-  ...lastChange: (number | undefined)[],
+  /** The data's links come first, if it has any. The final item is the last change: see `markOutdated`. */
+  ...rest: (readonly Link[] | number | undefined)[],
 ]
 
 /** The actor of a {@link HostedConnection}. */
-export interface ConnectionOwner extends MistakeReporter {
+export interface ConnectionOwner {
   readonly types: TypeRegistry | undefined
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void
   close(connection: HostedConnection, status: CloseStatus): void
-  /** The connection may change, so it must be compared with its snapshot at the end of the turn. */
+  /** The actor has used the connection's data, and may keep a reference to it. */
   touch(connection: HostedConnection): void
 }
 
@@ -46,28 +48,41 @@ export class HostedConnection implements Connection {
   /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */
   snapshot: EncodedTerm | undefined
   readonly #owner: ConnectionOwner
-  #data: unknown
-  /** The parts of the data that rollbacks have replaced. */
-  #replaced: ReplacedObjects | undefined
+  readonly #data: OwnedValue
+
+  static {
+    // An assignment that finds no property ends at this prototype. Unlike `preventExtensions`, it can name the fix.
+    const set = (_target: object, key: string | symbol): never => {
+      throw new TypeError(`connection.${String(key)} would be lost when the actor restarts. Keep it in connection.data`)
+    }
+    Object.setPrototypeOf(HostedConnection.prototype, new Proxy({}, { set }))
+  }
 
   constructor(owner: ConnectionOwner, outlet: Outlet, [channel, socket, , closing, data, ...rest]: StoredConnection) {
     this.id = connectionId(channel, socket)
     this.outlet = outlet
     this.socket = socket
     this.closing = closing
-    this.lastChange = rest.at(-1)
+    this.lastChange = rest.at(-1) as number | undefined
     this.#owner = owner
-    this.#data = data
+    this.#data = new OwnedValue(linked(data, rest[0]), owner.types)
   }
 
   get data(): unknown {
     this.#owner.touch(this)
-    return this.#data
+    return this.#data.value
   }
 
   set data(data: unknown) {
     this.#owner.touch(this)
-    this.#data = data
+    this.#data.value = data
+  }
+
+  /** Whether the data may have changed since {@link HostedConnection.save}. @throws TsunagiError `ERR_ACTOR_STATE` */
+  checkData(): boolean {
+    const path = this.#data.findLostWrite()
+    if (path !== undefined) throw lostWriteError('connection.data', path)
+    return this.#data.mayDiffer()
   }
 
   get isOpen(): boolean {
@@ -75,7 +90,12 @@ export class HostedConnection implements Connection {
   }
 
   send(message: ConnectionMessage | ArrayBuffer, ...ignored: unknown[]): void {
-    if (typeof ignored.at(-1) === 'function') warnOfIgnoredArgument(this.#owner, 'connection.send()')
+    const fix = 'Remove it: a string is sent as text and bytes as binary, once the method is committed'
+    rejectArgument(
+      ignored.find((it) => typeof it === 'function' || isPlainObject(it)),
+      'connection.send()',
+      fix,
+    )
     this.#owner.send(this, message)
   }
 
@@ -92,24 +112,30 @@ export class HostedConnection implements Connection {
   /** Returns the stored form, which is {@link HostedConnection.snapshot} if nothing has changed. @throws EncodeError */
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
-    const stored: StoredConnection = [channel, this.socket, gateway, this.closing, this.#data, this.lastChange]
+    const { root, links } = this.#data.scan()
+    const rest = links === undefined ? [this.lastChange] : [links, this.lastChange]
+    const stored: StoredConnection = [channel, this.socket, gateway, this.closing, root, ...rest]
     return snapshotState(stored, this.snapshot, this.#owner.types)
   }
 
-  /** Returns the path of a replaced part of the data that the actor has written to since the last call. */
-  findLostWrite(): string | undefined {
-    return this.#replaced?.findWrite(this.#data)
+  /** Makes the current data what a rollback returns to. */
+  save(): void {
+    this.#data.save()
   }
 
-  /** Returns to a stored form. Only the objects that have changed are replaced, because the actor may refer to the others. */
-  rollBack({ bytes }: EncodedTerm): void {
-    // Nothing is lost if a failed turn has written to a replaced object.
-    this.findLostWrite()
-    const [, , , closing, data] = decodeValue(bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
-    this.closing = closing
-    this.#replaced ??= new ReplacedObjects(this.#owner.types)
-    this.#data = this.#replaced.restore(this.#data, data, 'connection.data')
+  /** Undoes the changes to the data in place, because the actor may refer to its objects. */
+  rollBack(): void {
+    this.#data.rollBack(() => {
+      const { bytes } = this.snapshot as EncodedTerm
+      const [, , , , data, links] = decodeValue(bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
+      return linked(data, links)
+    })
   }
+}
+
+function linked(data: unknown, links: unknown): unknown {
+  if (Array.isArray(links)) applyLinks(data, links)
+  return data
 }
 
 export function connectionId(channel: string, socket: number): string {

@@ -1,8 +1,9 @@
 // An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`api/task-format.ts`):
 //
-//   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges, [Crashes, NotBefore],
-//                     LastRequest]. The last six are optional.
+//   actor:Class:Id   [Format, Owner, Alarm, [] | [State, Links?],
+//                     [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]], AlarmFailures, StorageId,
+//                     [CreatedAt, Deletions, FirstVersion?], LastChanges, [Crashes, NotBefore], LastRequest].
+//                    The last six are optional. `object-graph.ts` describes the links.
 //   alarm:Class:Id   When the alarm is due, in milliseconds since 1970. Hosts watch these keys instead of every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../../base/errors.ts'
@@ -20,6 +21,7 @@ import {
 import type { Delete, Entry, Put } from '../../store/engine/engine.ts'
 import type { Version } from '../../store/engine/version.ts'
 import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
+import { LinkedState } from './snapshot.ts'
 
 /**
  * When a record first had data, in milliseconds since 1970, and how often the actor has been deleted since. A merge
@@ -106,7 +108,7 @@ export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undef
     alarmCrashes,
     lastRequest,
   ] = entry === undefined ? [] : parse(address, entry)
-  const state = stored.length === 0 ? undefined : encodeValue(stored[0])
+  const state = parseState(stored)
   const origin = known ?? (hasData({ state, alarm, storageId }) ? UNKNOWN_ORIGIN : undefined)
   return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges, alarmCrashes, lastRequest }
 }
@@ -115,11 +117,22 @@ export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undef
 export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
   const { owner, alarm, state, replies, alarmFailures, storageId, origin } = fields
   const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
-  const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
+  const required = [format, owner, alarm, stateFields(state), replies] satisfies StoredRecord
   const isShort = format === RECORD_FORMAT && alarmFailures === 0 && origin === undefined
   const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...lastFields(fields)])
   const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
   return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
+}
+
+function parseState(stored: readonly unknown[]): EncodedTerm | undefined {
+  if (stored.length === 0) return undefined
+  const state = encodeValue(stored[0])
+  return stored.length === 1 ? state : new LinkedState(state, encodeValue(stored[1]))
+}
+
+function stateFields(state: EncodedTerm | undefined): EncodedTerm[] {
+  if (state === undefined) return []
+  return state instanceof LinkedState ? [state, state.links] : [state]
 }
 
 /** The fields after the origin, up to the last one that has a value. */

@@ -4,6 +4,7 @@ import { EncodedTerm, Encoder } from '../../erlang/term/encoder.ts'
 import { exact } from '../../erlang/term/exact.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
+import type { Link } from './object-graph.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
 /** Up to this size, a loop compares bytes faster than a call into native code. */
@@ -40,6 +41,37 @@ export function snapshotState(state: unknown, previous?: EncodedTerm, types?: Ty
   encoder.types = undefined
   spare = context
   return snapshot
+}
+
+/** An encoded state in which an object is in several places. */
+export class LinkedState extends EncodedTerm {
+  /** The encoded list of {@link Link}s. */
+  readonly links: EncodedTerm
+
+  constructor({ bytes, parts }: EncodedTerm, links: EncodedTerm) {
+    super(bytes, NO_ATOMS, NO_ATOMS, parts)
+    this.links = links
+  }
+
+  override detach(): void {
+    super.detach()
+    this.links.detach()
+  }
+}
+
+/** Like {@link snapshotState}, but also records the state's links, which can change while its encoding does not. */
+export function snapshotWithLinks(
+  state: unknown,
+  links: readonly Link[] | undefined,
+  previous: EncodedTerm,
+  types: TypeRegistry | undefined,
+): EncodedTerm {
+  const encoded = snapshotState(state, previous, types)
+  const previousLinks = previous instanceof LinkedState ? previous.links : undefined
+  const encodedLinks = links && snapshotState(links, previousLinks)
+  if (encoded === previous && encodedLinks === previousLinks) return previous
+  if (encodedLinks !== undefined) return new LinkedState(encoded, encodedLinks)
+  return encoded === previous ? new EncodedTerm(encoded.bytes, NO_ATOMS, NO_ATOMS, encoded.parts) : encoded
 }
 
 function createContext(): NonNullable<typeof spare> {

@@ -10,7 +10,7 @@ import { ConnectedActor } from '../api/connected-actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from '../protocol/wire.ts'
 import { keepTurn } from './turn.ts'
 
-/** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
+/** Looking for changes between turns doubles the cost of a turn, so a class checks its first turns and then a sample. */
 const SAMPLE_BURST_MS = 100_000
 const MIN_SAMPLE_INTERVAL_MS = 1000
 const SAMPLED_BYTES_PER_MS = 100
@@ -47,7 +47,6 @@ export class HostedClass {
   readonly turnTimeout: number
   readonly gracePeriod: number
   readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
-  readonly emptyAlarmHook = (Actor.prototype as unknown as HostedActor).onAlarm
   readonly hasStopHook: boolean
   readonly takesConnections: boolean
   readonly rebalance: boolean

@@ -81,8 +81,8 @@ export abstract class Turn implements CommitWaiter {
   queuedBy: BackgroundRun | undefined
   /** The method is known to be slow, and the event loop has not advanced since it started. */
   isBlocking = false
-  /** Whether the state is checked for mistakes around this turn. */
-  isSampled = false
+  /** The turn runs a `readOnly` method on a state without pending changes, so it fails if it makes any. */
+  isReadOnly = false
   /** A function that the turn has called, and whose result may need a later turn. */
   mayAwait: 'runExclusive' | 'waitForState' | undefined
   /** Enforces `turnTimeout`. */

@@ -99,7 +99,7 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
   const storageId = typeof id === 'string' ? id : undefined
   if (format !== (storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT)) return undefined
   if ((owner !== null && typeof owner !== 'string') || (time !== null && typeof time !== 'number')) return undefined
-  if (!Array.isArray(state) || state.length > 1 || !Array.isArray(replies)) return undefined
+  if (!Array.isArray(state) || state.length > 2 || !Array.isArray(replies)) return undefined
 
   const hasData = state.length > 0 || time !== null || storageId !== undefined
   const [createdAt, deletions, first]: readonly unknown[] = Array.isArray(origin) ? origin : hasData ? [0] : []

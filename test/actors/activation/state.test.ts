@@ -25,7 +25,7 @@ function actorState(stored?: Partial<State>, migrate?: (state: State) => unknown
   /** Ends a successful turn, and returns whether it has to be committed. */
   const endTurn = (): boolean => {
     const snapshot = state.encode('send', false)
-    if (snapshot !== undefined) state.keep(snapshot)
+    state.keep()
     return snapshot !== undefined
   }
   return { actor, endTurn, problems, state }
@@ -67,10 +67,10 @@ describe('a rollback', () => {
     }
   })
 
-  it('fails a later turn that writes to an object that it has replaced, but only that turn', () => {
+  it('fails a later turn that writes to an object that it has removed, but only that turn', () => {
     const { actor, endTurn, state } = actorState()
-    const { items } = actor.state
-    items.push('failed')
+    const items = ['failed']
+    actor.state.items = items
     state.rollBack()
     items.push('lost')
     expect(endTurn).toThrow(expect.objectContaining({ code: 'ERR_ACTOR_STATE' }))
@@ -87,7 +87,7 @@ it('rejects a migration that returns a promise', () => {
 
 it('looks for a change outside a turn only in sampled checks, and in the last one', () => {
   const { actor, problems, state } = actorState()
-  expect(state.checkBetweenTurns(1, false)).toBe(true)
+  expect(state.checkBetweenTurns(1, false)).toBe(false)
   actor.state.text = 'changed'
   expect([state.checkBetweenTurns(0, false), problems.warnOnce.mock.calls]).toEqual([false, []])
   expect([state.checkBetweenTurns(1, false), state.checkBetweenTurns(0, true)]).toEqual([true, true])
@@ -97,23 +97,13 @@ it('looks for a change outside a turn only in sampled checks, and in the last on
 it.for([
   ['is reported between turns', false, true],
   ['is harmless in a turn that fails', true, false],
-] as const)('a write to an object that a rollback has replaced %s', ([, fails, isReported]) => {
+] as const)('a write to an object that a rollback has removed %s', ([, fails, isReported]) => {
   const { actor, problems, state } = actorState()
-  const { items } = actor.state
-  items.push('rolled back')
+  const items = ['rolled back']
+  actor.state.items = items
   state.rollBack()
   items.push('lost')
   if (fails) state.rollBack()
   state.checkBetweenTurns(0, false)
   expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(isReported ? ['replaced'] : [])
-})
-
-it('warns of an object that is in the state twice, but only after a sampled turn', () => {
-  const { actor, endTurn, problems, state } = actorState()
-  const shared = { count: 1 }
-  Object.assign(actor.state, { a: shared, b: shared })
-  endTurn()
-  expect(problems.warnOnce).not.toHaveBeenCalled()
-  state.encode('send', true)
-  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(['shared'])
 })

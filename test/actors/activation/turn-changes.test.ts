@@ -36,7 +36,6 @@ it.for([
   actor.alarm = alarm
   keep()
   expect(record).toMatchObject({ state: 'new', alarm, alarmFailures, alarmCrashes })
-  expect(state.keep).toHaveBeenCalledWith('new')
 })
 
 it('a deletion clears the alarm, and later turns store nothing', () => {

@@ -1,7 +1,6 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Actor, ConnectedActor, type Connection, defineTask } from '../../../src/index.ts'
-import { allowWarnings } from '../../support/warnings.ts'
-import { FakeSocket } from '../connections/fake-socket.ts'
+import { TestSocket } from '../../../src/testing/index.ts'
 import { collectLogs, startHosts } from '../hosts.ts'
 
 const HOUR_MS = 3_600_000
@@ -33,6 +32,7 @@ class Trial extends ConnectedActor {
     'a default value': () => untyped(this.storage, 'get', 'count', 0),
     'a TTL': () => untyped(this.storage, 'put', 'code', 1234, { ttl: 1 }),
     'a second key': () => untyped(this.storage, 'delete', 'a', 'b'),
+    'a second task key': () => untyped(this.#end, 'cancel', 'a', 'b'),
     'a set of connections': () => untyped(this, 'broadcast', 'hello', new Set(this.connections)),
 
     'times that mean now or never': () => {
@@ -60,8 +60,14 @@ class Trial extends ConnectedActor {
 
   override onAlarm(): void {}
 
-  override onConnect(connection: Connection): void {
-    untyped(connection, 'send', 'hello', () => {})
+  pendingAlarm(): number | null {
+    return this.alarm
+  }
+
+  override onMessage(connection: Connection, habit): void {
+    if (habit === 'a callback') untyped(connection, 'send', 'hello', () => {})
+    else if (habit === 'options') untyped(connection, 'send', 'hello', { binary: true })
+    else Object.assign(connection, { user: 'ada' })
   }
 }
 
@@ -71,28 +77,29 @@ async function startTrials() {
   return { host, logged }
 }
 
-describe("an actor's host", () => {
+describe('a hosted actor', () => {
   it.for([
-    ['a delay as an alarm', 'setAlarm() got a time before 1974'],
-    ['a date made from seconds', 'setAlarm() got a time before 1974'],
-    ['seconds as the time of a task', 'schedule() of the task end got a time before 1974'],
-    ['a timestamp as a delay', 'Pass a timestamp as `at`'],
+    ['a delay as an alarm', 'Date.now() + delay'],
+    ['a date made from seconds', 'Date.now() + delay'],
+    ['seconds as the time of a task', 'Date.now() + delay'],
+    ['a timestamp as a delay', 'pass a timestamp as `at`'],
     ['options as data', 'Use schedule(undefined, { delay, key })'],
     ['a delay as data', 'Use schedule(undefined, { delay })'],
     ['a date as data', 'Use schedule(undefined, { at })'],
     ['a timestamp as data', 'Use schedule(undefined, { at })'],
-    ['an async condition', 'waitForState() does not wait'],
-    ['data for an alarm', 'setAlarm() ignores'],
-    ['options for exclusive work', 'runExclusive() ignores'],
-    ['options for background work', 'runInBackground() ignores'],
-    ['a default value', 'storage.get() ignores'],
-    ['a TTL', 'storage.put() ignores'],
-    ['a second key', 'storage.delete() ignores'],
-    ['a set of connections', 'broadcast() ignores'],
-  ] as const)('warns once about %s, and lets the method succeed', async ([habit, message]) => {
-    const { host, logged } = await startTrials()
-    for (const id of ['a', 'b']) await host.actor<Trial>('Trial', id).act(habit)
-    expect(logged).toEqual([expect.stringContaining(message)])
+    ['an async condition', 'waitForState() does not take a promise'],
+    ['data for an alarm', 'setAlarm() does not take'],
+    ['options for exclusive work', 'runExclusive() does not take'],
+    ['options for background work', 'runInBackground() does not take'],
+    ['a default value', 'storage.get() does not take'],
+    ['a TTL', 'storage.put() does not take'],
+    ['a second key', 'storage.delete() does not take'],
+    ['a second task key', 'cancel() does not take'],
+    ['a set of connections', 'broadcast() does not take'],
+  ] as const)('fails its method for %s', async ([habit, message]) => {
+    const trial = (await startTrials()).host.actor<Trial>('Trial', 'a')
+    await expect(trial.act(habit)).rejects.toThrow(message)
+    expect(await trial.pendingAlarm()).toBeNull()
   })
 
   it.for([
@@ -100,85 +107,44 @@ describe("an actor's host", () => {
     'data that resembles options',
     'storage methods as callbacks',
     'a synchronous condition',
-  ])('is quiet about %s', async (habit) => {
+  ])('accepts %s', async (habit) => {
     const { host, logged } = await startTrials()
     await host.actor<Trial>('Trial', 'a').act(habit)
     expect(logged).toEqual([])
   })
 
-  it('warns about a callback of send, and sends the message', async () => {
+  it.for([
+    ['a callback', 'connection.send() does not take a function'],
+    ['options', 'connection.send() does not take { binary }'],
+    ['a new property', 'connection.user would be lost when the actor restarts. Keep it in connection.data'],
+  ])('fails its hook for %s on a connection', async ([habit, message]) => {
     const { host, logged } = await startTrials()
-    const socket = new FakeSocket()
+    const socket = new TestSocket()
     host.connectActor('Trial', 'a', socket)
-    await expect.poll(() => socket.received).toEqual(['hello'])
-    expect(logged).toEqual([expect.stringContaining('connection.send() ignores a callback')])
+    socket.say(habit)
+    await expect.poll(() => logged).toEqual([expect.stringContaining(message)])
+    expect(socket.received).toEqual([])
   })
 
-  it('warns about a number in place of the options of stopActor', async () => {
+  it('refuses a number in place of the options of stopActor', async () => {
     const { host } = await startTrials()
-    allowWarnings('got a number')
-    await untyped(host, 'stopActor', 'Trial', 'a', 5000)
-    expect(process.emitWarning).toHaveBeenCalledWith(expect.stringContaining('got a number'), expect.anything())
+    await expect(async () => untyped(host, 'stopActor', 'Trial', 'a', 5000)).rejects.toThrow('got a number')
   })
 })
 
 describe('an actor without a host', () => {
-  it("emits a process warning for an early time, unless a test's clock is in 1970", async () => {
-    allowWarnings('before 1974')
+  it("refuses an early time, unless a test's clock is in 1970", async () => {
     const now = vi.spyOn(Date, 'now').mockReturnValue(0)
     onTestFinished(() => now.mockRestore())
     await new Trial().act('a delay as an alarm')
-    expect(process.emitWarning).not.toHaveBeenCalled()
 
     now.mockRestore()
-    await new Trial().act('a delay as an alarm')
-    expect(process.emitWarning).toHaveBeenCalledOnce()
-  })
-})
-
-describe('an initial state that comes from a constant', () => {
-  interface Contents {
-    items: string[]
-    limits: { items: number }
-  }
-
-  /** Adds an item to each of three carts, and returns the warnings. */
-  async function shop(initial: (defaults: Contents) => Contents, add: (state: Contents) => void): Promise<string[]> {
-    const defaults = { items: [], limits: { items: 9 } }
-    class Cart extends Actor {
-      override state = initial(defaults)
-      add(): void {
-        add(this.state)
-      }
-    }
-    const { logged, logger } = collectLogs()
-    const { host } = await startHosts({ Cart }, { node: { logger } })
-    for (const id of ['a', 'b', 'c']) await host.actor<Cart>('Cart', id).add()
-    return logged
-  }
-  const push = ({ items }: Contents): void => void items.push('tea')
-
-  it.for([
-    ['a spread', (defaults: Contents) => ({ ...defaults })],
-    ['the constant itself', (defaults: Contents) => defaults],
-    ['a shallowly frozen constant', (defaults: Contents) => Object.freeze(defaults)],
-  ] as const)('causes one warning when actors change a part of %s', async ([, initial]) => {
-    expect(await shop(initial, push)).toEqual([expect.stringMatching(/state\.items has changed.*createDefaults/)])
+    await expect(new Trial().act('a delay as an alarm')).rejects.toThrow('not a delay')
   })
 
-  it('causes a warning if only a reset shares it', async () => {
-    const empty = { items: [] }
-    const resetAndPush = (state: Contents): void => push(Object.assign(state, empty))
-    const logged = await shop((defaults) => structuredClone(defaults), resetAndPush)
-    expect(logged).toEqual([expect.stringContaining('state.items has changed')])
-  })
-
-  it('is quiet if it is a deep copy', async () => {
-    expect(await shop((defaults) => structuredClone(defaults), push)).toEqual([])
-  })
-
-  it('is quiet if the shared parts are only read or replaced', async () => {
-    const replace = (state: Contents): void => void Object.assign(state, { items: [...state.items, 'tea'] })
-    expect(await shop((defaults) => ({ ...defaults }), replace)).toEqual([])
+  it('can cancel an alarm, but not set one, if it has no onAlarm', () => {
+    const actor = new (class extends Actor {})()
+    untyped(actor, 'setAlarm', null)
+    expect(() => untyped(actor, 'setAlarm', Date.now())).toThrow('add an onAlarm()')
   })
 })

@@ -16,32 +16,6 @@ it('is touched by both reading and replacing its data', () => {
   expect([owner.touch.mock.calls.length, connection.data]).toEqual([2, 'new'])
 })
 
-it('reopens when the turn that has closed it is rolled back', () => {
-  const { connection, data } = connect()
-  const snapshot = connection.encode()
-  connection.closing = [1000, '']
-  data.tags.push('rolled back')
-  connection.rollBack(snapshot)
-  expect([connection.isOpen, connection.data]).toEqual([true, { tags: ['stored'] }])
-})
-
-it('reports a write to replaced data, unless that write was rolled back too', () => {
-  const { connection, data } = connect()
-  const [snapshot, { tags }] = [connection.encode(), data]
-  for (const tag of ['first failure', 'second failure']) {
-    tags.push(tag)
-    connection.rollBack(snapshot)
-  }
-  expect(connection.findLostWrite()).toBeUndefined()
-
-  const other = connect()
-  const kept = other.data.tags
-  kept.push('rolled back')
-  other.connection.rollBack(snapshot)
-  kept.push('lost')
-  expect(other.connection.findLostWrite()).toBe('connection.data.tags')
-})
-
 it.for([{ isRemoved: true }, { closing: [1000, ''] }])('ignores any close once it is not open: %j', (state) => {
   const { connection, owner } = connect()
   Object.assign(connection, state)

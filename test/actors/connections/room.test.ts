@@ -1,5 +1,4 @@
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
+import { describe, expect, it } from 'vitest'
 import { createLogger } from '../../../src/base/logger.ts'
 import { ConnectedActor, type Connection, type ConnectionMessage } from '../../../src/index.ts'
 import { TestSocket } from '../../../src/testing/index.ts'
@@ -46,6 +45,34 @@ class Quiz extends ConnectedActor<Player> {
 
   reward(): void {
     for (const player of this.#players.values()) player.score += 10
+  }
+
+  rewardCloseAndFail(): void {
+    this.reward()
+    for (const connection of this.connections) connection.close()
+    throw new Error('failed')
+  }
+
+  reset(): void {
+    const defaults = { score: 0 }
+    for (const connection of this.connections) connection.data = defaults
+    this.connections[0].data.score++
+  }
+
+  editAssigned(): void {
+    const data = { score: 0 }
+    this.connections[0].data = data
+    data.score++
+  }
+
+  share(): void {
+    const card = {}
+    this.connections[0].data.extra = [card, card]
+  }
+
+  isShared(): boolean {
+    const [first, second] = this.connections[0].data.extra
+    return first === second
   }
 
   fail(change: number): void {
@@ -109,39 +136,38 @@ describe('a change through a kept reference to connection.data', () => {
     expect(warnings()).toEqual([])
   })
 
-  it('is reported once if another turn makes it, and is stored before the actor stops', async () => {
-    const { caller, quiz, warnings } = await startQuiz(120)
+  it('is committed with any other turn, in a room of any size', async () => {
+    const { cluster, named, quiz, warnings } = await startQuiz(120, { hosts: 2 })
     await quiz.reward()
-    await caller.stopActor('Quiz', 'a')
+    await cluster.stop(named(await quiz.where()))
 
     expect(await quiz.scores()).toEqual(range(120).map(() => 10))
-    expect(warnings()).toEqual([expect.stringContaining('changed through a kept reference')])
+    expect(warnings()).toEqual([])
   })
 
-  it('survives a rollback that has not changed the data, and is reported after one that has', async () => {
-    const { ada, quiz, warnings } = await startQuiz(1)
-    await expect(quiz.fail(0)).rejects.toThrow('failed')
-    ada.say('')
-    await ada.next()
-    expect([await quiz.scores(), warnings()]).toEqual([[1], []])
-
-    await expect(quiz.fail(5)).rejects.toThrow('failed')
-    ada.say('')
-    await ada.next()
-    expect([await quiz.scores(), warnings()]).toEqual([[1], [expect.stringContaining('old copy of connection.data')]])
-  })
-
-  it.for([0, 5])('is not undone by a later method that adds %i and fails', async (change) => {
-    const { caller, quiz, warnings } = await startQuiz(1)
-    // After a class's first turns, few are sampled.
-    const sampling = vi.spyOn(HostedClass.prototype, 'takeSample').mockReturnValue(false)
-    onTestFinished(() => sampling.mockRestore())
+  it('is rolled back with its turn, after which the reference still works', async () => {
+    const { ada, caller, quiz } = await startQuiz(1)
     await quiz.reward()
-    await expect(quiz.fail(change)).rejects.toThrow('failed')
+    await expect(quiz.rewardCloseAndFail()).rejects.toThrow('failed')
+    ada.say('')
+    expect(await ada.next()).toBe('11')
 
-    expect(warnings()).toEqual([expect.stringContaining('changed through a kept reference')])
     await caller.stopActor('Quiz', 'a')
-    expect(await quiz.scores()).toEqual([10])
+    expect(await quiz.scores()).toEqual([11])
+  })
+
+  it('fails its turn if the object was assigned to the data, which copies it', async () => {
+    const { quiz } = await startQuiz(2)
+    await quiz.reset()
+    expect(await quiz.scores()).toEqual([1, 0])
+    await expect(quiz.editAssigned()).rejects.toMatchObject({ code: 'ERR_ACTOR_STATE' })
+  })
+
+  it('reaches both places of an object after a restart', async () => {
+    const { caller, quiz } = await startQuiz(1)
+    await quiz.share()
+    await caller.stopActor('Quiz', 'a')
+    expect(await quiz.isShared()).toBe(true)
   })
 
   it('is not undone by a failing method if a timer has made it, unless it cannot be stored', async () => {
@@ -151,11 +177,11 @@ describe('a change through a kept reference to connection.data', () => {
     expect(await quiz.scores()).toEqual([1, 0])
   })
 
-  it('is reported without failing the hook if it cannot be stored', async () => {
-    const { ada, warnings } = await startQuiz(1)
+  it('fails its turn if it cannot be stored', async () => {
+    const { ada, quiz, warnings } = await startQuiz(1)
     ada.say('function')
-    expect(await ada.next()).toBe('1')
-    expect(warnings()).toEqual([expect.stringContaining('cannot be stored')])
+    await expect.poll(warnings, EVENTUALLY).toContainEqual(expect.stringContaining('onMessage failed'))
+    expect([ada.received, await quiz.scores()]).toEqual([['welcome'], []])
   })
 })
 

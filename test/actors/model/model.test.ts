@@ -5,7 +5,7 @@ import { ActorState } from '../../../src/actors/activation/state.ts'
 import { BackgroundRun } from '../../../src/actors/api/background-run.ts'
 import { HostWatcher } from '../../../src/actors/caller/sockets/host-watcher.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
-import { KeptData } from '../../../src/actors/connections/kept-data.ts'
+import { HostedConnection } from '../../../src/actors/connections/hosted-connection.ts'
 import { Departure } from '../../../src/actors/host/departure.ts'
 import { ActorHost } from '../../../src/actors/host/host.ts'
 import { ActorRecord } from '../../../src/actors/records/record.ts'
@@ -131,7 +131,7 @@ const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void
   ['the guard against outdated runs', /after it was gone/, () => disable(BackgroundRun.prototype, 'mayChange', true)],
   ['handovers for unknown tasks', /has not run/, () => disable(TaskHandover.prototype, 'update')],
   ['wakes for tasks', /has not run/, () => disable(ActorHost.prototype, 'wakeTasks', Promise.resolve())],
-  ['the check of kept data', /saw the data of/, () => disable(KeptData.prototype, 'check')],
+  ['the check of kept data', /saw the data of/, () => disable(HostedConnection.prototype, 'checkData', false)],
   ['receipts for large replies', /still being written/, () => disable(ReplyCache.prototype, 'acknowledge')],
   ['estimates of durations', /overloaded/, () => disable(Backlog.prototype, 'mustReject', false)],
   ['the watch on frozen hosts', /hears no ticks/, () => disable(HostWatcher.prototype, 'start')],

@@ -205,8 +205,6 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   }
 
   #fail(turn: ModelTurn, error: unknown): never {
-    // The rollback replaces the objects that the turn has changed.
-    this.#keptData.clear()
     this.observer.ended(turn, 'failed')
     throw error
   }
