@@ -8,7 +8,7 @@ import { SEND } from '../../src/erlang/link/control.ts'
 import { atom, Pid, type Term } from '../../src/erlang/term/index.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { directoryOf, LAST_RELEASE } from './build.ts'
+import { LAST_RELEASE, releasedDirectory } from './build.ts'
 import { applyEdits, type Codec, edits, loadCodec, numRuns, outcome, TYPES, value } from './codec-samples.ts'
 
 /** After the length, the version and the header's tag. */
@@ -87,7 +87,7 @@ function comparisons(): void {
   let released: Codec
   beforeAll(async () => {
     current = await loadCodec(fileURLToPath(new URL('../..', import.meta.url)))
-    released = await loadCodec(directoryOf(LAST_RELEASE))
+    released = await loadCodec(releasedDirectory)
   })
 
   it('writes and reads the same frames, or fails in the same way', () => {
@@ -120,5 +120,5 @@ function comparisons(): void {
 }
 
 const title = `a link's atom cache, compared with that of ${LAST_RELEASE} (seed ${seed})`
-if (existsSync(directoryOf(LAST_RELEASE))) describe(title, comparisons)
+if (existsSync(releasedDirectory)) describe(title, comparisons)
 else describeSkipped(title, ['the released build'], comparisons)

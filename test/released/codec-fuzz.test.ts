@@ -11,7 +11,7 @@ import { MAX_ENCODE_DEPTH } from '../../src/erlang/term/errors.ts'
 import { type Atom, atom, type DecodeOptions, type Term } from '../../src/erlang/term/index.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { directoryOf, LAST_RELEASE } from './build.ts'
+import { LAST_RELEASE, releasedDirectory } from './build.ts'
 import {
   applyEdits,
   type Codec,
@@ -143,7 +143,7 @@ function comparisons(): void {
   let released: Side
   beforeAll(async () => {
     current = new Side(await loadCodec(fileURLToPath(new URL('../..', import.meta.url))))
-    released = new Side(await loadCodec(directoryOf(LAST_RELEASE)))
+    released = new Side(await loadCodec(releasedDirectory))
   })
 
   function expectSame(run: (side: Side) => unknown): void {
@@ -259,5 +259,5 @@ function comparisons(): void {
 }
 
 const title = `the codec, compared with that of ${LAST_RELEASE} (seed ${seed})`
-if (existsSync(directoryOf(LAST_RELEASE))) describe(title, comparisons)
+if (existsSync(releasedDirectory)) describe(title, comparisons)
 else describeSkipped(title, ['the released build'], comparisons)
