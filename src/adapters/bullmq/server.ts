@@ -112,8 +112,6 @@ function stringifyReplies(replies: readonly QueueReply[]): string {
  * store before it replies.
  */
 export class QueueServer implements ServiceInstance {
-  /** Long polls, the only asynchronous calls, write nothing. So they need no costly tracking for rollback. */
-  readonly asyncRollback = false
   /** Draining a queue adds keys too, so the server decides which requests to reject while the store is full. */
   readonly limitsGrowth = true
   /** Idle workers wait for jobs in a call. */

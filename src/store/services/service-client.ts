@@ -3,7 +3,7 @@ import { Callbacks } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { describeUnreachable } from '../../base/node-name.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
-import { queueMicrotask, wallClock } from '../../base/timers.ts'
+import { queueMicrotask, wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
@@ -15,6 +15,7 @@ import type { Roles } from '../locks/roles.ts'
 import type { ServiceReply } from './call-processor.ts'
 import { ServiceCaller, type SizedCall } from './caller.ts'
 import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
+import type { Transaction } from './transaction.ts'
 
 /** The process group scope for service instances. Each instance joins the group named after its service. */
 export const SERVICE_SCOPE = 'tsunagi_service'
@@ -29,6 +30,7 @@ export class ServiceClient {
   readonly #scope: PgScope
   readonly #process: ServiceProcess
   readonly #id: string
+  readonly #view: CandidateView
   readonly #caller: ServiceCaller<Pid>
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
@@ -65,6 +67,7 @@ export class ServiceClient {
     })
 
     const view = candidateView(host, name)
+    this.#view = view
     const isUsable = (pid: Pid | undefined): boolean =>
       pid !== undefined && view.roles?.isOnOtherSide(pid.node) !== true
     const find = (): void => this.#setInstance(this.#scope.members(name).findLast(isUsable))
@@ -98,7 +101,8 @@ export class ServiceClient {
    *
    * @throws TsunagiError `ERR_SERVICE` with the message of the handler's error, `ERR_TIMEOUT` after `timeout` ms
    *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message,
-   *   `ERR_LINK_FULL`, `ERR_CLOSED`; the signal's reason; EncodeError
+   *   `ERR_LINK_FULL`, `ERR_CLOSED`, `ERR_UNSUPPORTED` if a handler of this service waits for the call; the signal's
+   *   reason; EncodeError
    */
   async call<Reply extends Sendable = Term>(request: Sendable, options: WaitOptions = {}): Promise<Reply> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
@@ -107,6 +111,9 @@ export class ServiceClient {
 
     const { clock, limits, terms } = internalsOf(this.#host)
     const payload = toPayload(request, terms, limits)
+    const handler = this.#view.blockingCall?.()
+    if (handler !== undefined) await this.#rejectDeadlock(handler)
+
     let number = 0
     const answer = new Promise<ServiceReply>((resolve, reject) => {
       number = this.#caller.call(payload, resolve)
@@ -150,13 +157,22 @@ export class ServiceClient {
    */
   describeHolder?(): string | undefined {
     const host = this.#host
-    const { role, roles } = candidateView(host, this.name)
+    const { role, roles } = this.#view
     const holder = roles?.holder('singleton', role)?.node
     if (roles === undefined || holder === undefined) return undefined
 
     const isReachable =
       holder === host.name ? !roles.isHeldByNamesake('singleton', role) : host.nodes().includes(holder)
     return isReachable ? undefined : `. The instance is on ${describeUnreachable(holder, host.name)}`
+  }
+
+  /** A handler's call to its own service runs after that handler. So the handler must return without waiting for it. */
+  async #rejectDeadlock(handler: Transaction): Promise<void> {
+    await yieldToEventLoop()
+    if (this.#closed !== undefined) throw this.#closed
+    if (!handler.isRunning) return
+    const problem = `the service ${this.name} runs one handler at a time, so its handler cannot wait for a call to it`
+    throw new TsunagiError('ERR_UNSUPPORTED', `${problem}: call a shared function instead`)
   }
 
   /** The instance holds this client's calls until it gets the list. */
@@ -189,6 +205,8 @@ interface CandidateView {
   roles: Roles | undefined
   /** The name of the service's singleton. */
   role: string
+  /** See `CallProcessor.blockingCall`. */
+  blockingCall?: (() => Transaction | undefined) | undefined
   readonly listeners: Callbacks<[]>
 }
 
@@ -199,15 +217,20 @@ function candidateView(host: LocalNode, name: string): CandidateView {
   return getOrAdd(known, name, () => ({ roles: undefined, role: '', listeners: new Callbacks() }))
 }
 
-/** Keeps a node's calls to a service on its own side of a partition, until the returned function is called. */
-export function keepCallsOnSide(host: LocalNode, name: string, roles: Roles, role: string): () => void {
+/**
+ * Keeps a node's calls to a service on its own side of a partition, and from deadlocking the service, until the returned
+ * function is called.
+ */
+export function steerCalls(host: LocalNode, name: string, roles: Roles, role: string, blockingCall: CandidateView['blockingCall']): () => void {
   const view = candidateView(host, name)
   const unsubscribe = roles.onChange('singleton', role, () => view.listeners.call())
   view.roles = roles
   view.role = role
+  view.blockingCall = blockingCall
   return () => {
     unsubscribe()
     view.roles = undefined
+    view.blockingCall = undefined
     view.listeners.call()
   }
 }

@@ -67,12 +67,12 @@ export class ServiceState {
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
     const text = keyText('', key)
-    return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text, this.#call))) as T | undefined
+    return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
   }
 
   /** Whether the key has a value. */
   has(key: Key): boolean {
-    return this.#draft.has(keyText('', key), this.#call)
+    return this.#draft.has(keyText('', key))
   }
 
   /**
@@ -128,7 +128,7 @@ export class ServiceState {
 
   #grows(key: string, value: Sendable): boolean {
     const sizeOf = (it: Sendable): number => encodeValue(it as Term, this.#terms, false).length
-    return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.#draft.read(key, this.#call)))
+    return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.#draft.read(key)))
   }
 
   /** Deletes a key and returns whether it had a value. */
@@ -150,7 +150,7 @@ export class ServiceState {
   }
 
   *#entries(): Generator<readonly [key: string, value: Term], void, undefined> {
-    for (const entry of this.#draft.entries(this.#call))
+    for (const entry of this.#draft.entries())
       if (entry[1] !== undefined && !isInternal(entry[0])) yield entry
   }
 

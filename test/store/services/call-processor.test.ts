@@ -114,13 +114,14 @@ describe('the call processor', () => {
 
   it('does not store read-only replies, and does not delay early replies', async () => {
     const later = { early: () => {}, late: () => {} }
-    const { answers, call, store, turn, writes } = scene((processor, request) => {
+    const { answers, call, processor, store, turn, writes } = scene((processor, request) => {
       if (request === 'count') return count(processor)
       const key = request as keyof typeof later
       return new Promise((resolve) => {
         later[key] = () => resolve(unchanged(key, { early: key === 'early' }))
       })
     })
+    processor.allowOverlap()
     call(1, 'early', 1)
     call(2, 'late', 2)
     call(3, 'count', 3)
@@ -193,8 +194,50 @@ describe('a running handler', () => {
     ])
   })
 
-  it.each(['resolve', 'reject'] as const)("can %s without affecting its slot's next call", async (end) => {
+  it('is not repeated by a resend if it then fails', async () => {
     const { answers, call, result, settle } = slowScene()
+    for (let i = 0; i < 2; i++) call(1, 'slow')
+    result.reject('declined')
+    await settle()
+    expect(answers).toEqual([[1, 'declined']])
+  })
+
+  it('holds back later calls, except for those that were given up or dropped', async () => {
+    const { answers, call, processor, result, settle, stored } = slowScene()
+    call(1, 'slow')
+    call(2, '', 1)
+    call(3, '', 2)
+    call(4, '', 1)
+    processor.receive('remote', [{ slot: 0, number: 9, request: '' }])
+    processor.dropWaiting((client) => client === 'remote')
+    await settle()
+    expect([answers, stored.get('count')]).toEqual([[], undefined])
+
+    result.resolve('done')
+    await settle()
+    expect(answers.join(' ')).toBe('1,done 3,2 4,3')
+  })
+
+  it('does not delay the commit and the reply of an earlier call', async () => {
+    const { answers, call, settle, stored } = slowScene()
+    call(1)
+    call(2, 'slow', 1)
+    await settle()
+    expect([answers, stored.get('count')]).toEqual([[[1, 1]], 1])
+  })
+
+  it('lets the next start before its own changes are committed', async () => {
+    const { answers, call, processor, result } = slowScene()
+    call(1, 'slow')
+    call(2, '', 1)
+    result.resolve('done')
+    await setImmediate()
+    expect([answers, processor.draft.read('count')]).toEqual([[], 2])
+  })
+
+  it.each(['resolve', 'reject'] as const)("can %s without affecting its slot's next call, if they overlap", async (end) => {
+    const { answers, call, processor, result, settle } = slowScene()
+    processor.allowOverlap()
     call(1, 'slow')
     call(2)
     await settle()

@@ -1,4 +1,4 @@
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
@@ -21,8 +21,8 @@ async function serve(start: StartService<number, unknown, InlineService<number>>
       .call(request)
       .catch(() => 'failed')
   return {
+    client: node.service('wallet'),
     call: (...requests: number[]) => Promise.all(requests.map(call)),
-    warnings: () => cluster.log.filter(({ text }) => text.includes('handleCall(request, { state })')).length,
     [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
   }
 }
@@ -47,11 +47,11 @@ function add(state: ServiceState, amount: number): number {
   return balance
 }
 
-describe.each([true, false])("a call's view of the state, with asyncRollback: %s,", (asyncRollback) => {
-  it.each(['before', 'after'])('undoes only a queued call that fails %s its change', async (when) => {
+describe.each([true, false])("a call's view of the state, with longPolls: %s,", (longPolls) => {
+  it.each(longPolls ? ['before'] : ['before', 'after'])('undoes only a queued call that fails %s its change', async (when) => {
     const enqueue = serialQueue()
     await using wallet = await serve(() => ({
-      asyncRollback,
+      longPolls,
       handleCall: (amount, { state }) =>
         enqueue(async () => {
           if (amount >= 0) return add(state, amount)
@@ -61,13 +61,13 @@ describe.each([true, false])("a call's view of the state, with asyncRollback: %s
         }),
     }))
     expect(await wallet.call(-50, 500)).toEqual(['failed', 500])
-    expect([await wallet.call(0), wallet.warnings()]).toEqual([[500], 0])
+    expect(await wallet.call(0)).toEqual([500])
   })
 
   it('ignores late changes if the call has failed, and keeps them otherwise', async () => {
     const gate = deferred()
     await using wallet = await serve(() => ({
-      asyncRollback,
+      longPolls,
       async handleCall(amount, { state }) {
         if (amount === 0) return [...state]
         void gate.promise.then(() => add(state, amount))
@@ -79,16 +79,62 @@ describe.each([true, false])("a call's view of the state, with asyncRollback: %s
     gate.resolve()
     expect(await wallet.call(0)).toEqual([[['balance', 500]]])
   })
+})
 
-  it('is what a warning recommends once, if a change to the shared state after an await can be rolled back', async () => {
-    await using wallet = await serve((state) => ({
-      asyncRollback,
-      handleCall: (amount) => (amount === 0 ? add(state, 0) : setImmediate().then(() => add(state, amount))),
+describe('one handler runs at a time', () => {
+  it.each(['view', 'shared state'])('so no call builds on a change to the %s that then fails', async (kind) => {
+    await using wallet = await serve((shared) => ({
+      async handleCall(amount, { state }) {
+        await setImmediate()
+        const balance = add(kind === 'view' ? state : shared, amount)
+        await setTimeout(amount < 0 ? 20 : 0)
+        if (amount < 0) throw new Error('declined')
+        return balance
+      },
     }))
-    await wallet.call(0)
-    expect(wallet.warnings()).toBe(0)
-    await wallet.call(1, 2)
-    expect(wallet.warnings()).toBe(asyncRollback ? 1 : 0)
+    expect(await wallet.call(1, -100, 1, -100, 0)).toEqual([1, 'failed', 2, 'failed', 2])
+  })
+
+  it("but a failure does not undo a timer's change, and the node's other code can call the service", async () => {
+    const [entered, gate] = [deferred<ServiceState>(), deferred()]
+    await using wallet = await serve((shared) => ({
+      handleCall(amount, { state }) {
+        if (amount >= 0) return add(state, amount)
+        entered.resolve(shared)
+        return gate.promise
+      },
+    }))
+    const failed = wallet.call(-1)
+    add(await entered.promise, 10)
+    const next = wallet.call(1)
+    await setTimeout(5)
+    gate.reject(new Error('declined'))
+    expect([await failed, await next]).toEqual([['failed'], [11]])
+  })
+
+  it.each([
+    ['at once', false, (call) => call(), 'ERR_UNSUPPORTED'],
+    ['after an await', false, (call) => setTimeout(1).then(call), 'ERR_UNSUPPORTED'],
+    ['with longPolls', true, (call) => call(), 1],
+  ])('so a handler that waits for its own service %s does not deadlock', async (_, longPolls, run, expected) => {
+    await using wallet = await serve(() => ({
+      longPolls,
+      handleCall: (amount, { state }) =>
+        amount === 0 ? run(() => wallet.client.call(1)).catch(({ code }) => code) : add(state, amount),
+    }))
+    expect(await wallet.call(0)).toEqual([expected])
+    expect(await wallet.call(5)).toEqual([longPolls ? 6 : 5])
+  })
+
+  it('but a handler can leave a call to its own service behind', async () => {
+    const followUp = deferred()
+    await using wallet = await serve(() => ({
+      async handleCall(amount, { state }) {
+        if (amount === 1) followUp.resolve(wallet.client.call(10))
+        return add(state, amount)
+      },
+    }))
+    expect([await wallet.call(1), await followUp.promise]).toEqual([[1], 11])
   })
 })
 

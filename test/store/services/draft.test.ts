@@ -65,25 +65,29 @@ describe('a rollback', () => {
     expect(draft.read('key')).toBe('from a timer')
   })
 
-  it('cascades to the calls that have read its changes, even indirectly and after they have finished', () => {
-    const { commit, draft, start } = draftOver()
-    const failed = start(() => draft.set('key', 'failed'))
-    const reader = start(() => draft.set('copy', draft.read('key')))
-    draft.finish(reader)
-    const indirect = start(() => draft.set('second copy', draft.read('copy')))
-    draft.finish(start(() => draft.set('unrelated', 1)))
+})
 
-    expect(draft.rollBack(failed)).toEqual([reader, indirect])
-    expect([failed, reader, indirect].map(({ isInvalid }) => isInvalid)).toEqual([false, true, true])
-    expect(commit()).toEqual({ unrelated: 1 })
+describe('a write', () => {
+  it.each([
+    ['finish', { key: 'running', added: 1 }],
+    ['rollBack', {}],
+  ])("leaves out a running call's changes, and includes what they have overwritten, before %s()", (end, expected) => {
+    const { commit, draft, start } = draftOver()
+    draft.finish(start(() => draft.set('key', 'finished', 10)))
+    const call = start(() => [draft.set('key', 'running', 20), draft.set('added', 1)])
+    expect([commit(), commit(), draft.read('key')]).toEqual([{ key: 'finished' }, {}, 'running'])
+
+    draft[end](call)
+    expect([commit(), draft.size, draft.read('key')]).toEqual([expected, 0, expected.key ?? 'finished'])
   })
 
-  it('undoes a change that is already committed with another write, without undoing its committed readers', () => {
+  it('leaves out the changes of all overlapping calls, even of one that has failed', () => {
     const { commit, draft, start } = draftOver()
-    const slow = start(() => draft.set('key', 'failed'))
-    draft.finish(start(() => draft.set('copy', draft.read('key'))))
-    commit()
-    expect([draft.rollBack(slow), commit()]).toEqual([[], { key: 'stored' }])
+    const [first, second] = ['first', 'second'].map((value) => start(() => draft.set('key', value)))
+    draft.rollBack(first)
+    expect(commit()).toEqual({})
+    draft.rollBack(second)
+    expect([commit(), draft.read('key')]).toEqual([{}, 'stored'])
   })
 })
 
@@ -118,34 +122,12 @@ describe('the size limit of a write', () => {
     }
   })
 
-  it('tells a call that other calls have crowded out from one that is too large', () => {
+  it.each([true, false])('lets a call try again only if the next write makes room: %s', (makesRoom) => {
     const { draft, start } = draftOver()
     const large = start(() => draft.set('key', 1, 40 * MIB))
-    const other = start(() => {})
-    for (const call of [large, other]) expect(() => draft.set('other', 1, 40 * MIB, call)).toThrow('at most')
-    expect([large.wasCrowdedOut, other.wasCrowdedOut]).toEqual([false, true])
-  })
-})
-
-describe('a call that has read an unfinished change', () => {
-  it('becomes final with the next write, if it has finished', () => {
-    const { commit, draft, start } = draftOver()
-    start(() => draft.set('key', 'unfinished'))
-    const reader = start(() => draft.read('key'))
-    draft.finish(reader)
-    expect(reader.outcome).toBe('open')
-    commit()
-    expect(reader.outcome).toBe('final')
-  })
-
-  it('no longer depends on that change after a write', () => {
-    const { commit, draft, start } = draftOver()
-    const writer = start(() => draft.set('key', 'unfinished'))
-    const reader = start(() => draft.read('key'))
-    commit()
-    expect(draft.rollBack(writer)).toEqual([])
-    draft.finish(reader)
-    expect(reader.outcome).toBe('final')
+    if (makesRoom) draft.finish(large)
+    const other = start(() => expect(() => draft.set('other', 1, 40 * MIB)).toThrow('at most'))
+    expect(other.wasCrowdedOut).toBe(makesRoom)
   })
 })
 
@@ -183,34 +165,4 @@ it("a call's success does not keep a later call's change to the same key from be
   draft.finish(first)
   draft.rollBack(second)
   expect(draft.read('key')).toBe('first')
-})
-
-it('a change that becomes visible again after a rollback still takes its readers with it', () => {
-  const { draft, start } = draftOver()
-  const writer = start(() => draft.set('key', 'first'))
-  draft.rollBack(start(() => draft.set('key', 'second')))
-  const reader = start(() => draft.read('key'))
-  expect(draft.rollBack(writer)).toEqual([reader])
-})
-
-it('a call that reads its own change is final as soon as it finishes', () => {
-  const { draft, start } = draftOver()
-  const call = start(() => [draft.set('key', 1), draft.read('key')])
-  draft.finish(call)
-  expect(call.outcome).toBe('final')
-})
-
-it('a failed call is not retried because it has read a change of one of its own readers', () => {
-  const { draft, start } = draftOver()
-  const failed = start(() => draft.set('a', 1))
-  const reader = start(() => draft.set('b', draft.read('a')))
-  draft.read('b', failed)
-  expect([draft.rollBack(failed), failed.isInvalid]).toEqual([[reader], false])
-})
-
-it('a reader of two failed calls is reported only once', () => {
-  const { draft, start } = draftOver()
-  const writers = ['a', 'b'].map((key) => start(() => draft.set(key, 1)))
-  const reader = start(() => [draft.read('a'), draft.read('b')])
-  expect(writers.map((writer) => draft.rollBack(writer))).toEqual([[reader], []])
 })

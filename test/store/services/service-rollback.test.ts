@@ -14,13 +14,14 @@ async function serve(
   cluster: Cluster,
   handlers: Record<string, (state: ServiceState) => unknown>,
   options: StartOptions = {},
+  longPolls = false,
 ): Promise<{ readonly client: ServiceClient; readonly starts: () => number }> {
   const node = await cluster.start('a', options)
   let starts = 0
   node.store().service('x', (state) => {
     starts++
     const summary = () => Object.fromEntries(Array.from(state, ([key, value]) => [key, Number(value) || true]))
-    return { handleCall: (name) => (name === 'state' ? summary() : handlers[name as string]?.(state)) }
+    return { longPolls, handleCall: (name) => (name === 'state' ? summary() : handlers[name as string]?.(state)) }
   })
   const client = (await cluster.join('b', options)).service('x')
   await client.call('state')
@@ -80,10 +81,10 @@ describe('an async handler that throws', () => {
     expect(await callAll(client, ['fail', 'check'])).toEqual([rejected, 'clean'])
   })
 
-  it('is rolled back even if its change was stored, except for keys that others have written since', async () => {
+  it('is rolled back with longPolls too, except for keys that others have written since', async () => {
     await using cluster = await Cluster.create()
     const gate = deferred()
-    const { client } = await serve(cluster, {
+    const handlers = {
       setUp: (state) => void state.set('restored', 1),
       slow: async (state) => {
         state.set('restored', 2).set('added', 2).set('n', 2)
@@ -91,7 +92,8 @@ describe('an async handler that throws', () => {
         throw new Error('rejected')
       },
       overwrite: (state) => void state.set('n', 3),
-    })
+    }
+    const { client } = await serve(cluster, handlers, {}, true)
     await client.call('setUp')
     const slow = callAll(client, ['slow'])
     await client.call('overwrite')
@@ -99,24 +101,6 @@ describe('an async handler that throws', () => {
 
     expect(await slow).toEqual([rejected])
     expect(await client.call('state')).toEqual({ restored: 1, n: 3 })
-  })
-
-  it('does not undo what other calls and timers wrote while it waited', async () => {
-    await using cluster = await Cluster.create()
-    const gate = deferred()
-    const { client } = await serve(cluster, {
-      poll: () => gate.promise,
-      add: (state) => {
-        void setImmediate().then(() => {
-          add(state, 1)
-          gate.reject(new Error('rejected'))
-        })
-        return add(state, 1)
-      },
-    })
-
-    expect(await callAll(client, ['poll', 'add'])).toEqual([rejected, 1])
-    expect(await client.call('state')).toEqual({ n: 2 })
   })
 })
 

@@ -150,11 +150,12 @@ describe('a service', () => {
     expect([...stores[0].keys()]).toEqual([])
   })
 
-  it('can reply asynchronously', async () => {
+  it('can wait for a later call with `longPolls`', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const waiting: ((value: string) => void)[] = []
     stores[0].service('mail', (state) => ({
+      longPolls: true,
       async handleCall(request) {
         if (request === 'wait') return new Promise<string>((resolve) => waiting.push(resolve))
         await setImmediate()

@@ -22,16 +22,6 @@ it('follows each handler across an await, but only while its call is running', a
   const context = asyncContext()
   const [running, settled] = [new Transaction(), new Transaction()]
   const found = [running, settled].map((call) => context.run(call, () => setImmediate().then(() => context.current)))
-  settled.isRunning = false
+  settled.outcome = 'final'
   expect(await Promise.all(found)).toEqual([running, undefined])
-})
-
-it.for([
-  ['open', true],
-  ['rolled-back', true],
-  ['final', false],
-] as const)('says whether async code of a call that is %s is attributed by a guess', async ([outcome, isGuess]) => {
-  const context = asyncContext()
-  const handler = async () => [context.isGuess, await setImmediate().then(() => context.isGuess)]
-  expect(await context.run(Object.assign(new Transaction(), { outcome }), handler)).toEqual([false, isGuess])
 })
