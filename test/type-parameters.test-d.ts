@@ -46,7 +46,13 @@ it('keeps the inferred types of updates that return no symbol', async () => {
   expectTypeOf(await store.update('n', (n: number | undefined) => (n ?? 0) + 1)).toEqualTypeOf<StoreEntry<number>>()
   expectTypeOf(await store.update<User>('user', async (old) => old ?? user)).toEqualTypeOf<StoreEntry<User>>()
   expectTypeOf(await store.update('user', () => user)).toEqualTypeOf<StoreEntry<User>>()
-  expectTypeOf(await store.update('any', (old) => old)).toEqualTypeOf<StoreEntry<Term>>()
+  expectTypeOf(await store.update('any', (old) => old ?? null)).toEqualTypeOf<StoreEntry<Term>>()
+  // @ts-expect-error the key may be missing
+  await store.update('any', (old) => old)
+  // @ts-expect-error one branch returns nothing
+  await store.update('list', (list: string[] = []) => (list.length > 0 ? undefined : ['tea']))
+  // @ts-expect-error the function returns nothing
+  await store.update<User>('user', async () => {})
 })
 
 it('checks the name of a typed atom', () => {

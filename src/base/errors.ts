@@ -87,6 +87,7 @@ export type ErrorCode =
   | 'ERR_TIMEOUT'
   | 'ERR_TLS_CREDENTIALS'
   | 'ERR_UNSUPPORTED'
+  | 'ERR_UPDATE_TIMEOUT'
   | 'ERR_VERSION'
 
 /** Options for constructing an error. */

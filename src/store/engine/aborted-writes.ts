@@ -1,7 +1,13 @@
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 
 /** The codes that tell a caller that its write was not applied. */
-const NOT_APPLIED_CODES = ['ERR_LIMIT', 'ERR_LOCK_LOST', 'ERR_STORE_REFUSED', 'ERR_VERSION'] as const
+const NOT_APPLIED_CODES = [
+  'ERR_LIMIT',
+  'ERR_LOCK_LOST',
+  'ERR_STORE_REFUSED',
+  'ERR_UPDATE_TIMEOUT',
+  'ERR_VERSION',
+] as const
 
 /**
  * The error for a write whose signal aborted after it was submitted. That is the signal's reason, unless its code would

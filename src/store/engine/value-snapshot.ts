@@ -31,6 +31,7 @@ export class ValueSnapshot extends EncodedTerm {
 
 /** Returns what to write in place of a value that its owner may still edit. @throws EncodeError, DecodeError */
 export function takeSnapshot(value: Term, terms: TermOptions): Term {
+  if (value instanceof ValueSnapshot) return value
   // Servers store integers in a form that they can increment, so an engine must be able to recognize them.
   if (Number.isSafeInteger(value) && !Object.is(value, -0)) return value
   return new ValueSnapshot(value, terms) as unknown as Term

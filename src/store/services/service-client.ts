@@ -221,7 +221,13 @@ function candidateView(host: LocalNode, name: string): CandidateView {
  * Keeps a node's calls to a service on its own side of a partition, and from deadlocking the service, until the returned
  * function is called.
  */
-export function steerCalls(host: LocalNode, name: string, roles: Roles, role: string, blockingCall: CandidateView['blockingCall']): () => void {
+export function steerCalls(
+  host: LocalNode,
+  name: string,
+  roles: Roles,
+  role: string,
+  blockingCall: CandidateView['blockingCall'],
+): () => void {
   const view = candidateView(host, name)
   const unsubscribe = roles.onChange('singleton', role, () => view.listeners.call())
   view.roles = roles

@@ -150,8 +150,7 @@ export class ServiceState {
   }
 
   *#entries(): Generator<readonly [key: string, value: Term], void, undefined> {
-    for (const entry of this.#draft.entries())
-      if (entry[1] !== undefined && !isInternal(entry[0])) yield entry
+    for (const entry of this.#draft.entries()) if (entry[1] !== undefined && !isInternal(entry[0])) yield entry
   }
 
   [Symbol.iterator](): Generator<[key: string, value: Term], void, undefined> {

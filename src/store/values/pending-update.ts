@@ -5,23 +5,27 @@ import type { Sendable, Term } from '../../erlang/term/index.ts'
 import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Lifetime, SubmitOptions } from '../engine/engine.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import { NO_VERSION } from '../engine/version.ts'
+import { NO_VERSION, type Version } from '../engine/version.ts'
+import type { Operation } from './key-order.ts'
 import type { StoreCore, StoreEntry } from './store-core.ts'
+
+/** Anything but `undefined`. */
+type Defined<T> = T & (NonNullable<unknown> | null)
 
 /** Returns the new value of a key. */
 export type ChangeValue<T extends Sendable = Term> = (
   value: T | undefined,
   entry: StoreEntry<T> | undefined,
-) => T | Promise<T>
+) => Defined<T> | Promise<Defined<T>>
 
 /** Returns the new value of a key, {@link deleteKey} or {@link noChange}. TypeScript widens those two to `symbol`. */
 export type ChangeOrDelete<T extends Sendable> = (
   value: T | undefined,
   entry: StoreEntry<T> | undefined,
-) => NoInfer<T> | symbol | Promise<NoInfer<T> | symbol>
+) => Defined<NoInfer<T>> | symbol | Promise<Defined<NoInfer<T>> | symbol>
 
 /**
- * Return this from the function of `store.update` to delete the key. `undefined` would be stored as a value.
+ * Return this from the function of `store.update` to delete the key.
  *
  * @example
  * await store.update<number>('viewers', (count = 0) => (count > 1 ? count - 1 : deleteKey))
@@ -42,18 +46,20 @@ export type Changed = Term | typeof deleteKey | typeof noChange | typeof KEEP_VA
 
 /** A read-modify-write operation on one key. */
 export interface UpdateRequest {
+  /** The engine's key. */
+  readonly key: string
   /** The key as the caller gave it, for error messages. */
   readonly name: string
   readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Changed>
   readonly lifetime: Lifetime
-  /** The caller has set `ttl`, so `lifetime` is not the store's default. */
+  /** The caller has set `ttl`, so neither `lifetime` nor `keepsExpiry` is a default. */
   readonly hasOwnTtl: boolean
   /** An existing value keeps its expiry, so `lifetime` applies only to a new key. */
   readonly keepsExpiry?: boolean
   /** For an increment: the amount that `change` adds. */
   readonly by?: number | undefined
-  /** The application wrote `change`, so its results are checked for common mistakes. */
-  readonly checksResult?: boolean
+  /** The application wrote `change`, in a call of `store.update`. */
+  readonly isFromApplication?: boolean
 }
 
 /** What `change` saw when it returned {@link noChange}. */
@@ -67,13 +73,29 @@ interface Unchanged {
 /** Extra time for a write that is in flight at the timeout, so that the engine's more specific error wins. */
 const GRACE_MS = 1000
 
-/** An update is starving once it has been losing to other writes for this long. */
-const STARVING_MS = 4000
-/** The most that one lost attempt adds to that time, so that a failover or a pause does not count as starvation. */
-const MAX_LOSS_MS = 1000
+/** A run of `change` that was still going when the updates before it had to be written. */
+interface UnfinishedRun {
+  readonly result: Promise<Changed>
+  /** The earlier update whose result `change` was given. Undefined if it was given the stored value. */
+  readonly source: Update | undefined
+  /** Without a `source`, the version of that value. Undefined if the key had none. */
+  readonly seen: Version | undefined
+}
+
+/** What an {@link Update} needs from its owner. */
+export interface UpdateHost {
+  readonly core: StoreCore
+  /** Called when no operation of another kind is ahead of the update anymore. */
+  start(update: Update): void
+  settled(update: Update): void
+}
 
 /** A queued {@link UpdateRequest} with its promise and its timeout. */
-export class Update extends Pending<StoreEntry> {
+export class Update extends Pending<StoreEntry> implements Operation {
+  readonly kind = 'update'
+  readonly key: string
+  readonly keys: readonly string[]
+  readonly name: string
   readonly change: UpdateRequest['change']
   readonly inCallerContext: RunInContext = captureContext()
   /** For an increment: the amount to add. */
@@ -83,11 +105,14 @@ export class Update extends Pending<StoreEntry> {
   readonly lifetime: Lifetime
   readonly hasOwnTtl: boolean
   readonly keepsExpiry: boolean
-  readonly checksResult: boolean
+  readonly isFromApplication: boolean
   readonly options: SubmitOptions
-  /** Its `change` callback took so long that the other updates went ahead without it. */
-  wasSlow = false
+  unfinished: UnfinishedRun | undefined
+  /** Called when the update settles, while its batch is waiting for `change`. */
+  onSettled: (() => void) | undefined
   isBeingWritten = false
+  /** How often another write has got to the key first. */
+  losses = 0
   /** Lowered when the store refuses a batch with this update, until only the update at fault fails. */
   maxBatchSize = 1000
   /** What the last run of `change` threw. It counts only once the value that `change` saw is confirmed. */
@@ -99,24 +124,23 @@ export class Update extends Pending<StoreEntry> {
   /** Whether reads now reflect every write that was acknowledged before this update was requested. */
   isCaughtUp: boolean
   readonly #core: StoreCore
-  readonly #name: string
-  readonly #onSettled: () => void
-  #hasGrace = false
-  #lostAt: number | undefined
-  #losingMs = 0
-  /** The remaining timeout in milliseconds, measured from `#startedAt`. */
-  #remainingMs: number
-  #startedAt = 0
+  readonly #host: UpdateHost
+  readonly #deadline: number
 
   constructor(
-    core: StoreCore,
-    { name, change, lifetime, hasOwnTtl, keepsExpiry = false, by, checksResult = false }: UpdateRequest,
+    host: UpdateHost,
+    { key, name, change, lifetime, hasOwnTtl, keepsExpiry = false, by, isFromApplication = false }: UpdateRequest,
     options: SubmitOptions,
-    [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
+    resolve: (entry: StoreEntry) => void,
+    reject: (error: unknown) => void,
   ) {
     super(resolve, reject)
+    const { core } = host
     this.#core = core
-    this.#name = name
+    this.#host = host
+    this.key = key
+    this.keys = [key]
+    this.name = name
     this.change = change
     this.by = by
     this.isForLoader = by !== undefined
@@ -124,12 +148,11 @@ export class Update extends Pending<StoreEntry> {
     this.lifetime = lifetime
     this.hasOwnTtl = hasOwnTtl
     this.keepsExpiry = keepsExpiry
-    this.checksResult = checksResult
+    this.isFromApplication = isFromApplication
     this.options = options
-    this.#onSettled = onSettled
-    this.#remainingMs = this.#timeout
+    this.#deadline = core.clock.now() + this.#timeout
     this.abortOn(options.signal)
-    this.startTimeout()
+    this.expireAfter(this.#timeout, core.clock, () => this.#timedOut(), { keepAlive: true })
   }
 
   get #timeout(): number {
@@ -138,26 +161,11 @@ export class Update extends Pending<StoreEntry> {
 
   /** Milliseconds until the timeout. */
   get timeLeft(): number {
-    return Math.max(0, this.#remainingMs - (this.#core.clock.now() - this.#startedAt))
+    return Math.max(0, this.#deadline - this.#core.clock.now())
   }
 
-  startTimeout(): void {
-    this.#startedAt = this.#core.clock.now()
-    this.expireAfter(this.#remainingMs, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
-  }
-
-  /** Stops the timeout while `change` runs. */
-  pauseTimeout(): void {
-    this.#remainingMs = this.timeLeft
-    this.stopTimer()
-  }
-
-  /** Records that another write to the key has won, so that `change` must run again. Returns whether it is starving. */
-  recordLoss(): boolean {
-    const now = this.#core.clock.now()
-    this.#losingMs += Math.min(now - (this.#lostAt ?? now), MAX_LOSS_MS)
-    this.#lostAt = now
-    return this.#losingMs >= STARVING_MS
+  start(): void {
+    this.#host.start(this)
   }
 
   /** Whether both updates can be written together. */
@@ -185,14 +193,13 @@ export class Update extends Pending<StoreEntry> {
 
   rejectWithTimeout(): void {
     const outcome = this.failure ? 'threw' : this.unchanged && 'returned noChange'
-    const reason = outcome ? `: its function ${outcome} on a value that could not be confirmed as current` : ''
-    this.reject(
-      new TsunagiError(
-        'ERR_TIMEOUT',
-        `${this.#name} was not updated within ${Math.round(this.#timeout)} ms${reason}`,
-        this.failure,
-      ),
-    )
+    let reason = outcome ? `: its function ${outcome} on a value that could not be confirmed as current` : ''
+    if (this.onSettled !== undefined) reason = ': its function did not finish'
+    else if (!outcome && this.losses > 0) reason = `: other writes to the key won ${this.losses} of its attempts`
+
+    const code = this.isFromApplication && !this.isBeingWritten ? 'ERR_UPDATE_TIMEOUT' : 'ERR_TIMEOUT'
+    const message = `${this.name} was not updated within ${Math.round(this.#timeout)} ms${reason}`
+    this.reject(new TsunagiError(code, message, this.failure))
   }
 
   override giveUp(reason: unknown): void {
@@ -200,15 +207,12 @@ export class Update extends Pending<StoreEntry> {
   }
 
   protected override settled(): void {
-    this.#onSettled()
+    this.onSettled?.()
+    this.#host.settled(this)
   }
 
   #timedOut(): void {
-    if (this.isBeingWritten && !this.#hasGrace) {
-      this.#hasGrace = true
-      this.#remainingMs = GRACE_MS
-      return this.startTimeout()
-    }
-    this.rejectWithTimeout()
+    if (!this.isBeingWritten) return this.rejectWithTimeout()
+    this.expireAfter(GRACE_MS, this.#core.clock, () => this.rejectWithTimeout(), { keepAlive: true })
   }
 }

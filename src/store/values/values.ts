@@ -8,11 +8,12 @@ import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
+import { keyWithin } from '../engine/namespace-keys.ts'
 import { takeSnapshot } from '../engine/value-snapshot.ts'
 import type { Version } from '../engine/version.ts'
 import { clear, countChanged, spareFromClears } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
-import { rejectExpiredVersion, submitKeepingExpiry } from './conditional-writes.ts'
+import { rejectExpiredVersion } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
@@ -132,7 +133,7 @@ export class Values {
   async getEntry<T extends Sendable = Term>(key: Key, options: ReadOptions = {}): Promise<StoreEntry<T> | undefined> {
     rejectUnknownOptions(options, READ_OPTIONS)
     const text = this.#engineKey(key)
-    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    const rest = checkReadOptions(options) ? await this.#catchUpOn(text, options) : options
     const entry = await this.#core.read(text, rest)
     this.#core.counts[entry === undefined ? 'misses' : 'hits']++
     return entry && toStoreEntry<T>(entry)
@@ -169,7 +170,8 @@ export class Values {
   async catchUp(options: ReadOptions = {}): Promise<true> {
     rejectUnknownOptions(options, READ_OPTIONS)
     checkReadOptions(options)
-    return await this.#core.catchUp(options)
+    const held = this.#updates.writes.beforeRead(undefined, options)
+    return await this.#core.catchUp(held === undefined ? options : await held)
   }
 
   /**
@@ -249,9 +251,9 @@ export class Values {
     rejectExpiredVersion(this.#core, write)
     if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
 
-    const copy = this.#copy(value)
-    if (expected === undefined) return (await this.#modify(key, () => copy, options)).version
-    return await submitKeepingExpiry(this.#core, [{ ...write, value: copy, keep: 'expiry' }], submitOptions)
+    if (expected !== undefined) return await this.#submitKeepingExpiry([{ ...write, keep: 'expiry' }], submitOptions)
+    const snapshot = takeSnapshot(write.value, this.#core.options.terms)
+    return (await this.#modify(key, () => snapshot, options)).version
   }
 
   /**
@@ -292,12 +294,7 @@ export class Values {
     if (writes.length === 0) return undefined
 
     const submitOptions = this.#submitOptions(options)
-    if (puts.some(({ keep }) => keep !== undefined)) {
-      const copies = writes.map((write) =>
-        write.kind === 'put' ? { ...write, value: this.#copy(write.value) } : write,
-      )
-      return await submitKeepingExpiry(this.#core, copies, submitOptions)
-    }
+    if (puts.some(({ keep }) => keep !== undefined)) return await this.#submitKeepingExpiry(writes, submitOptions)
     return (await this.#submit({ kind: 'batch', writes }, submitOptions)).version
   }
 
@@ -378,26 +375,39 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const { opening } = this.#core
     if (opening !== undefined) return this.clear(await opening(options))
-    return clear(this.#core, this.#prefix, this.#submitOptions(options))
+
+    // Keys with pending updates are deleted after those.
+    const submitOptions = this.#submitOptions(options)
+    const busy = new Set(
+      [...this.#updates.order.busyKeys()].filter((key) => keyWithin(this.#prefix, key) !== undefined),
+    )
+    const counts = await Promise.all([
+      ...Array.from(busy, async (key) => countChanged(await this.#submit({ kind: 'delete', key }, submitOptions))),
+      clear(this.#core, this.#prefix, submitOptions, busy),
+    ])
+    return counts.reduce((sum, count) => sum + count)
   }
 
   /**
    * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
    * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
-   * node writes the key first. It can return {@link deleteKey} to delete the key, or `noChange` to write nothing. The value
-   * is its own copy, so it can edit and return it. Returning undefined writes that result and causes a warning.
+   * node writes the key first. The value is its own copy, so it can edit and return it. It can also return
+   * {@link deleteKey} to delete the key, or `noChange` to write nothing, but not undefined.
+   *
+   * The key keeps its expiry, unless the call or the store has a `ttl`. This node's later writes to the key wait for the
+   * update, and its concurrent updates are combined into a single write.
    *
    * If `change` throws or returns `noChange` on an outdated value, it is called again too. If the value cannot be
-   * confirmed in time, the update rejects with `ERR_TIMEOUT`, and any exception is its `cause`.
+   * confirmed in time, the update rejects with `ERR_UPDATE_TIMEOUT`, and any exception is its `cause`.
    *
-   * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
-   * in `change`. A `change` that is slower than the other writes to its key can lose every attempt, which causes a
-   * warning. Pass a `signal` to limit the whole call, and do slow work before the update or under a lock.
+   * `timeout` covers the whole call. A `change` that is slower than other nodes' writes to its key can lose every attempt,
+   * so do slow work before the update or under a lock.
    *
    * @returns the result of `change`, with its version. After `noChange`, the current entry. If the key is deleted or
    *   missing, `value` is undefined
-   * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
-   *   called from a `change` callback for the same key
+   * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; TypeError if `change`
+   *   returns undefined; TsunagiError `ERR_UPDATE_TIMEOUT` if the time ran out and nothing was written. Inside `change`,
+   *   any write to the same key rejects with `ERR_UNSUPPORTED`
    * @example
    * await store.update<number>('visits', (count = 0) => count + 1)
    */
@@ -415,7 +425,9 @@ export class Values {
   ): Promise<StoreEntry<T>> {
     fn(change, 'change')
     rejectUnknownOptions(options, UPDATE_OPTIONS)
-    return (await this.#modify(key, change as unknown as ChangeValue, options, { checksResult: true })) as StoreEntry<T>
+    return (await this.#modify(key, change as unknown as ChangeValue, options, {
+      isFromApplication: true,
+    })) as StoreEntry<T>
   }
 
   /**
@@ -493,10 +505,13 @@ export class Values {
     return new Values(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
   }
 
-  #submit(command: Command, options: SubmitOptions | undefined): Promise<Applied> {
-    this.#updates.flushIncrements(command)
+  #submit(command: Command, options: SubmitOptions): Promise<Applied> {
     if (this.#core.clears.size > 0) spareFromClears(this.#core, command)
-    return this.#core.submit(command, options)
+    return this.#updates.writes.submit(command, options)
+  }
+
+  #submitKeepingExpiry(writes: readonly (Put | Delete)[], options: SubmitOptions): Promise<Version> {
+    return this.#updates.writes.submitKeepingExpiry(writes, options)
   }
 
   /** Every write passes through here. None may run during an import, which could overwrite it. */
@@ -507,11 +522,6 @@ export class Values {
 
   #deletions(keys: Iterable<Key>): Delete[] {
     return Array.from(checkList(keys, 'keys'), (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
-  }
-
-  /** Copies the value of a write that reads its key first. @throws EncodeError */
-  #copy(value: Sendable): Term {
-    return takeSnapshot(value as Term, this.#core.options.terms)
   }
 
   /** Implements the synchronous `method`. @param alternative its asynchronous counterpart */
@@ -526,13 +536,18 @@ export class Values {
     return keyText(this.#prefix, key)
   }
 
+  #catchUpOn<T extends ReadOptions>(key: string, options: T): Promise<T> {
+    const held = this.#updates.writes.beforeRead(key, options)
+    return held?.then((rest) => catchUpForRead(this.#core, rest)) ?? catchUpForRead(this.#core, options)
+  }
+
   async #getConsistent<T extends Sendable>(
     key: Key,
     compute: Compute<T> | undefined,
     options: ComputeOptions & ReadOptions,
   ): Promise<T | undefined> {
     const text = this.#engineKey(key)
-    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    const rest = checkReadOptions(options) ? await this.#catchUpOn(text, options) : options
     return this.#lookups.get(text, compute as Compute | undefined, rest) as Promise<T | undefined>
   }
 
@@ -541,23 +556,22 @@ export class Values {
     key: Key,
     change: UpdateRequest['change'],
     options: UpdateOptions,
-    details?: Pick<UpdateRequest, 'by' | 'checksResult'>,
+    details?: Pick<UpdateRequest, 'by' | 'isFromApplication'>,
   ): Promise<StoreEntry> {
-    const { opening } = this.#core
-    if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, details))
-
     const lifetime = resolveLifetime(this.#core, options)
+    const isFromApplication = details?.isFromApplication === true
     const request = {
+      key: this.#engineKey(key),
       name: keyText('', key),
       change,
       lifetime,
       hasOwnTtl: options.ttl !== undefined,
-      keepsExpiry: options.ttl === 'keep',
+      keepsExpiry: options.ttl === 'keep' || (isFromApplication && (options.ttl ?? lifetime.ttl) === undefined),
       by: details?.by,
-      checksResult: details?.checksResult === true,
+      isFromApplication,
     }
-    const [engineKey, submitOptions] = [this.#engineKey(key), this.#submitOptions(options)]
-    return this.#core.pendingWrites.track(() => this.#updates.add(engineKey, request, submitOptions), UPDATE_WEIGHT)
+    const submitOptions = this.#submitOptions(options)
+    return this.#core.pendingWrites.track(() => this.#updates.add(request, submitOptions), UPDATE_WEIGHT)
   }
 
   #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {

@@ -14,8 +14,8 @@ export interface WriteLifetime extends Omit<Lifetime, 'ttl'> {
    * Milliseconds until the value is stale. Default: the store's `ttl`, or no expiry. A timestamp is refused, and so is
    * 0 without `stale`.
    *
-   * With `'keep'`, an existing key keeps its expiry, as with Redis's `KEEPTTL`, and a new key gets the default. Such a
-   * write reads the key first, so a later write can overtake it unless it is awaited.
+   * With `'keep'`, an existing key keeps its expiry, as with Redis's `KEEPTTL`, and a new key gets the default.
+   * `update` also keeps the expiry by default, unless the store has a `ttl`.
    */
   readonly ttl?: number | 'keep' | undefined
 }

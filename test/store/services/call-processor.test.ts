@@ -235,21 +235,24 @@ describe('a running handler', () => {
     expect([answers, processor.draft.read('count')]).toEqual([[], 2])
   })
 
-  it.each(['resolve', 'reject'] as const)("can %s without affecting its slot's next call, if they overlap", async (end) => {
-    const { answers, call, processor, result, settle } = slowScene()
-    processor.allowOverlap()
-    call(1, 'slow')
-    call(2)
-    await settle()
-    result[end]('abandoned')
-    await settle()
-    call(2)
-    await settle()
-    expect(answers).toEqual([
-      [2, 2],
-      [2, 2],
-    ])
-  })
+  it.each(['resolve', 'reject'] as const)(
+    "can %s without affecting its slot's next call, if they overlap",
+    async (end) => {
+      const { answers, call, processor, result, settle } = slowScene()
+      processor.allowOverlap()
+      call(1, 'slow')
+      call(2)
+      await settle()
+      result[end]('abandoned')
+      await settle()
+      call(2)
+      await settle()
+      expect(answers).toEqual([
+        [2, 2],
+        [2, 2],
+      ])
+    },
+  )
 
   it('delays idleness until its reply is sent, and a draining processor starts no further call', async () => {
     const { answers, call, processor, result, settle } = slowScene()

@@ -48,21 +48,24 @@ function add(state: ServiceState, amount: number): number {
 }
 
 describe.each([true, false])("a call's view of the state, with longPolls: %s,", (longPolls) => {
-  it.each(longPolls ? ['before'] : ['before', 'after'])('undoes only a queued call that fails %s its change', async (when) => {
-    const enqueue = serialQueue()
-    await using wallet = await serve(() => ({
-      longPolls,
-      handleCall: (amount, { state }) =>
-        enqueue(async () => {
-          if (amount >= 0) return add(state, amount)
-          await setImmediate()
-          if (when === 'after') add(state, amount)
-          throw new Error('declined')
-        }),
-    }))
-    expect(await wallet.call(-50, 500)).toEqual(['failed', 500])
-    expect(await wallet.call(0)).toEqual([500])
-  })
+  it.each(longPolls ? ['before'] : ['before', 'after'])(
+    'undoes only a queued call that fails %s its change',
+    async (when) => {
+      const enqueue = serialQueue()
+      await using wallet = await serve(() => ({
+        longPolls,
+        handleCall: (amount, { state }) =>
+          enqueue(async () => {
+            if (amount >= 0) return add(state, amount)
+            await setImmediate()
+            if (when === 'after') add(state, amount)
+            throw new Error('declined')
+          }),
+      }))
+      expect(await wallet.call(-50, 500)).toEqual(['failed', 500])
+      expect(await wallet.call(0)).toEqual([500])
+    },
+  )
 
   it('ignores late changes if the call has failed, and keeps them otherwise', async () => {
     const gate = deferred()

@@ -64,7 +64,6 @@ describe('a rollback', () => {
     draft.rollBack(call)
     expect(draft.read('key')).toBe('from a timer')
   })
-
 })
 
 describe('a write', () => {

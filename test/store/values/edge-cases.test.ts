@@ -64,8 +64,10 @@ describeEveryEngine('values', (open) => {
     const expiry = async () => (await observer.getEntry('a', { consistent: 'strict' }))?.expiresAt
 
     await store.update('a', () => 2, { ttl: 600_000 })
-    expect(await expiry()).toBeDefined()
+    const expiresAt = await expiry()
     await store.update('a', () => 3)
+    expect([typeof expiresAt, await expiry()]).toEqual(['number', expiresAt])
+    await store.update('a', () => 3, { ttl: Number.POSITIVE_INFINITY })
     expect(await expiry()).toBeUndefined()
     await store.putMany([['a', 4]], { ttl: 'keep' })
     expect(await store.increment('a', 1, { ttl: 600_000 })).toBe(5)

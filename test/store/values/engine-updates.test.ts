@@ -23,7 +23,7 @@ describeEveryEngine('updates', (open) => {
     }
   })
 
-  it('increments that were sent ahead of a write can still fall back to compare-and-set', async () => {
+  it('increments that fall back to compare-and-set still precede a later write', async () => {
     await using nodes = await open()
     const store = nodes.stores[2]
     await store.put('n', 0, { ephemeral: true })

@@ -1,4 +1,5 @@
 /** @module-tag slow */
+import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { deferred } from '../../../src/base/wait.ts'
@@ -95,7 +96,7 @@ describe('an update that returns noChange', () => {
     await using scene = await open()
     const written = deferred()
     const slow = scene.store.update<number>('k', (n) => written.promise.then(() => (n ? n * 2 : noChange)))
-    await scene.store.update('k', () => 4)
+    await scene.engine.submit({ kind: 'put', key: 'k', value: 4 })
     written.resolve()
     expect((await slow).value).toBe(8)
   })
@@ -103,12 +104,9 @@ describe('an update that returns noChange', () => {
   it('resolves after a slow function if the value is still current', async () => {
     await using scene = await open()
     await scene.store.put('k', 4)
-    const overtaken = deferred()
-    const change = vi.fn(() => overtaken.promise.then(keep))
-    const slow = scene.store.update('k', change)
-    await scene.store.update('k', keep)
-    overtaken.resolve()
-    expect(await slow).toEqual(scene.store.entry('k'))
+    const change = vi.fn(() => setTimeout(100).then(keep))
+    const [, slow] = await Promise.all([scene.store.update('k', keep), scene.store.update('k', change)])
+    expect(slow).toEqual(scene.store.entry('k'))
     expect(change).toHaveBeenCalledOnce()
   })
 
@@ -116,7 +114,7 @@ describe('an update that returns noChange', () => {
     await using scene = await open()
     vi.spyOn(scene.engine, 'catchUp').mockRejectedValue(new TsunagiError('ERR_TIMEOUT', 'no reply'))
     await expect(scene.store.update('k', keep, { timeout: 50 })).rejects.toMatchObject({
-      code: 'ERR_TIMEOUT',
+      code: 'ERR_UPDATE_TIMEOUT',
       message: expect.stringContaining('returned noChange on a value that could not be confirmed'),
     })
   })

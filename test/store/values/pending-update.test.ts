@@ -8,31 +8,16 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts'
 function pendingUpdate(request: Partial<UpdateRequest> = {}, options: SubmitOptions = {}) {
   const clock = new FakeClock(5000)
   const core = { clock, features: { has: { increment: true } } } as unknown as StoreCore
-  const [reject, onSettled] = [vi.fn(), vi.fn()]
-  const fullRequest = { name: 'cart', change: () => 1, lifetime: {}, hasOwnTtl: false, ...request }
-  const update = new Update(core, fullRequest, { timeout: 100, ...options }, [vi.fn(), reject, onSettled])
-  return { clock, onSettled, reject, update }
+  const reject = vi.fn()
+  const fullRequest = { key: 'cart', name: 'cart', change: () => 1, lifetime: {}, hasOwnTtl: false, ...request }
+  const host = { core, start: () => {}, settled: () => {} }
+  const update = new Update(host, fullRequest, { timeout: 100, ...options }, vi.fn(), reject)
+  return { clock, reject, update }
 }
 
 describe("an update's timeout", () => {
-  it('stands still while the function runs, and then continues with the time that was left', () => {
-    const { clock, onSettled, reject, update } = pendingUpdate()
-    for (let attempt = 0; attempt < 3; attempt++) {
-      clock.advance(30)
-      update.pauseTimeout()
-      clock.advance(1000)
-      update.startTimeout()
-    }
-    clock.advance(9)
-    expect([update.timeLeft, reject.mock.calls]).toEqual([1, []])
-
-    clock.advance(1)
-    expect(reject.mock.calls).toMatchObject([[{ code: 'ERR_TIMEOUT', message: 'cart was not updated within 100 ms' }]])
-    expect(onSettled).toHaveBeenCalledOnce()
-  })
-
   it('is extended once, by a second, for a write that is in flight', () => {
-    const { clock, reject, update } = pendingUpdate()
+    const { clock, reject, update } = pendingUpdate({ isFromApplication: true })
     update.isBeingWritten = true
     clock.advance(1099)
     expect(reject).not.toHaveBeenCalled()
@@ -46,23 +31,6 @@ describe("an update's timeout", () => {
     controller.abort('left')
     await setImmediate()
     expect([reject.mock.calls, clock.pending]).toEqual([[['left']], 0])
-  })
-})
-
-describe('an update that keeps losing', () => {
-  function lossesUntilStarving(intervalMs: number): number {
-    const { clock, update } = pendingUpdate()
-    let losses = 1
-    for (; !update.recordLoss() && losses < 100; losses++) clock.advance(intervalMs)
-    return losses
-  }
-
-  it('is starving four seconds after its first loss', () => {
-    expect(lossesUntilStarving(500)).toBe(9)
-  })
-
-  it('counts at most a second of a pause', () => {
-    expect(lossesUntilStarving(60_000)).toBe(5)
   })
 })
 

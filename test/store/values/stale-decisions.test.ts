@@ -6,7 +6,6 @@ import { deferred } from '../../../src/base/wait.ts'
 import { deleteKey, type Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 import { MemoryCluster } from '../memory-engine.ts'
 
@@ -30,7 +29,6 @@ async function memoryStores() {
 
 describeEveryEngine('an operation right after a write on another node', (open) => {
   it('decides by that write', async () => {
-    allowWarnings('returned undefined')
     await using scene = await open()
     for (const [a, b] of pairs(scene.stores)) {
       await a.put('k', 10)
@@ -50,7 +48,7 @@ describeEveryEngine('an operation right after a write on another node', (open) =
 
       await a.put('k', 3)
       expect(await b.expire('k', 60_000)).toBe(true)
-      await a.update('k', () => undefined)
+      await a.update('k', () => null)
       expect(await a.getEntry('k')).toBeDefined()
       expect((await b.update('k', () => deleteKey)).value).toBeUndefined()
       expect(await b.getEntry('k')).toBeUndefined()
@@ -85,7 +83,7 @@ describe('an update whose function throws', () => {
     await using scene = await memoryStores()
     const credited = deferred()
     const debited = scene.store.update<number>('k', (balance) => credited.promise.then(() => debit(balance)))
-    await scene.store.update('k', () => 15)
+    await scene.other.update('k', () => 15)
     credited.resolve()
     expect((await debited).value).toBe(5)
   })
@@ -140,7 +138,7 @@ describe('an update whose function throws', () => {
     await using cluster = await startCluster(1, { logger: silentLogger })
     const store = cluster.nodes[0].store({ members: [1, 2, 3].map((number) => `node${number}@127.0.0.1`) })
     await expect(store.update('k', debit, { timeout: 50 })).rejects.toMatchObject({
-      code: 'ERR_TIMEOUT',
+      code: 'ERR_UPDATE_TIMEOUT',
       cause: expect.any(RangeError),
     })
 

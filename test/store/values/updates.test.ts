@@ -1,6 +1,6 @@
 /** @module-tag slow */
 import { setImmediate, setTimeout } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { Stage } from '../../engines/embedded/stage.ts'
@@ -105,7 +105,7 @@ describe('updates of one key', () => {
     expect(store.peek('list')).toEqual([1, 2, 3, 4])
   })
 
-  it('do not wait for a slow update, which is retried with the new value', async () => {
+  it("wait for a slow update of their node, which is retried after another node's write", async () => {
     await using scene = await open()
     const { store, other } = scene
     const gate = deferred()
@@ -115,17 +115,37 @@ describe('updates of one key', () => {
       await gate.promise
       return n + 100
     })
-    await Promise.all([store.update('n', increment), store.update('n', increment), other.update('n', increment)])
+    const later = store.update('n', increment)
+    await other.update('n', increment)
     gate.resolve()
-    expect(await slow).toMatchObject({ value: 103 })
-    expect(seen).toEqual([0, 3])
-    expect(store.peek('n')).toBe(103)
+    expect([await slow, await later]).toMatchObject([{ value: 101 }, { value: 102 }])
+    expect(seen).toEqual([0, 1])
   })
 
-  it('can run longer than their timeout, which only limits the wait', async () => {
+  it('are written without waiting for a later slow function, which still runs only once', async () => {
     await using scene = await open()
-    const slow = (n = 0): Promise<number> => setTimeout(100, n + 1)
-    expect(await scene.store.update<number>('n', slow, { timeout: 50 })).toMatchObject({ value: 1 })
+    const { store } = scene
+    const gate = deferred()
+    const slow = vi.fn((n = 0) => gate.promise.then(() => n + 100))
+    const updates = [increment, increment, slow, increment].map((change) => store.update('n', change))
+    expect(await updates[1]).toMatchObject({ value: 2 })
+    gate.resolve()
+    expect([(await updates[3])?.value, slow.mock.calls.length]).toEqual([103, 1])
+  })
+
+  it('do not build on the result of an update that has given up', async () => {
+    await using scene = await open()
+    const { store } = scene
+    const abort = new AbortController()
+    const updates = await Promise.allSettled([
+      store.update('n', increment),
+      store.update('n', (n = 0) => n + 100, { signal: abort.signal }),
+      store.update('n', async (n = 0) => {
+        abort.abort()
+        return n + 1
+      }),
+    ])
+    expect([updates[1]?.status, store.peek('n')]).toEqual(['rejected', 2])
   })
 
   it('reject after their timeout, or when their signal aborts, while they wait for others', async () => {
@@ -138,7 +158,7 @@ describe('updates of one key', () => {
     const late = store.update('n', increment, { timeout: 1 })
     const given = store.update('n', increment, { signal: AbortSignal.abort(new Error('enough')) })
     await expect(given).rejects.toThrow('enough')
-    await expect(late).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    await expect(late).rejects.toMatchObject({ code: 'ERR_UPDATE_TIMEOUT' })
     abort.abort(new Error('enough, too'))
     await expect(hangs).rejects.toThrow('enough, too')
     expect(await store.update('n', increment)).toMatchObject({ value: 1 })
