@@ -216,6 +216,7 @@ describe('a served function', () => {
       'EncodeError',
       expect.stringContaining('contains itself'),
       expect.any(String),
+      tuple('ERR_ENCODE', null),
     ])
     const json = new Map([
       [
