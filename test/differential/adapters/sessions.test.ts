@@ -67,6 +67,7 @@ async function finishRequest({ requests, isRedis }: Client, change: 'nothing' | 
   const { session, store } = request
   if (change === 'cookie') Object.assign(session.cookie, { maxAge: session.cookie.originalMaxAge ? null : HOUR })
   session.touch()
+  if (isRedis && change === 'data' && deliberate('sessionStaysDestroyed', !(await store.get(session.id)))) return
   if (change === 'data') return store.set(session.id, Object.assign(session, { visited: true })).then(ignore)
 
   // A plain touch skips the round trip, because it assumes that every write gives a session its cookie's full lifetime.
