@@ -1,5 +1,6 @@
 import { Redis } from 'ioredis'
 import { afterAll, beforeAll } from 'vitest'
+import { lifetime } from '../../../src/adapters/expiry.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Values } from '../../../src/store/index.ts'
@@ -91,8 +92,11 @@ export class Backends {
         )),
       async elapse() {
         const all = await entries()
-        const put = all.map(({ key, value, left }) => [key, value, { ttl: Math.max(0, left - TIME_STEP_MS) }] as const)
-        await values.putMany(put, ALL)
+        const expired = all.filter(({ left }) => left <= TIME_STEP_MS).map(({ key }) => key)
+        const put = all
+          .filter(({ left }) => left > TIME_STEP_MS)
+          .map(({ key, value, left }) => [key, value, lifetime(left - TIME_STEP_MS)] as const)
+        await values.write({ put, delete: expired }, ALL)
       },
       lifetimes: async () => (await entries()).map(({ left }) => coarse(left)).sort(),
     }
