@@ -25,6 +25,7 @@ const common = {
   include: ['test/**/*.test.ts'],
   setupFiles: [
     './test/runner/retry-setup.ts',
+    './test/runner/state-setup.ts',
     ...(process.env.TSUNAGI_TEST_STORE ? ['./test/support/store-server-setup.ts'] : []),
   ],
   // Processes rather than threads, because tests send signals and start worker threads.

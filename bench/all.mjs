@@ -37,6 +37,7 @@ const COMMANDS = {
   'server-recovery': 'node store/server-recovery.mjs',
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',
   'large-store': 'node store/large-store.mjs',
+  'quorum-cost': 'node store/quorum-cost.mjs',
   operations: 'node store/operations.mjs',
   copies: 'node store/copies.mjs',
   watches: 'node store/watches.mjs',

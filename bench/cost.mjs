@@ -20,6 +20,7 @@ import { Agent, createServer, get } from 'node:http'
 import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
+import { inMemory } from './harness/stores.mjs'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const SIZES = [2, 4, 8, 16, 32]
@@ -102,7 +103,8 @@ async function nodeOf({ build, lag, stores = 1, epmd, tag }, i) {
   const name = (/** @type {number} */ of) => `${tag}${of}@127.0.0.1`
   const connectTo = Array.from({ length: i }, (_, of) => name(of))
   const options = { name: name(i), cookie: 'bench', epmd: { port: epmd }, connectTo, listen: { host: '127.0.0.1' } }
-  const node = await startNode({ ...options, logger: { debug() {}, info() {}, warn() {}, error: console.error } })
+  const logger = { debug() {}, info() {}, warn() {}, error: console.error }
+  const node = await startNode({ ...options, ...inMemory(pathToFileURL(`${build}/dist/index.js`)), logger })
   await node.ready({ nodes: i })
   const lagging = lag === undefined ? {} : { lag }
   const opened = Array.from({ length: stores }, (_, of) => node.store({ name: `s${of}`, ...lagging }))

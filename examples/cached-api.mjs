@@ -17,7 +17,8 @@ const url = `http://127.0.0.1:${api.address().port}`
 
 // Each of them would be a process of its own; in one program they are easier to try.
 const names = ['one@127.0.0.1', 'two@127.0.0.1', 'three@127.0.0.1']
-const nodes = await Promise.all(names.map((name) => startNode({ name, cookie: 'hello', connectTo: names })))
+const options = { cookie: 'hello', connectTo: names, stores: 'memory:' }
+const nodes = await Promise.all(names.map((name) => startNode({ name, ...options })))
 const stores = nodes.map((node) => node.store({ ttl: 60_000, stale: 600_000 }))
 await Promise.all(stores.map((store) => store.ready({ nodes: 2 })))
 
@@ -30,7 +31,7 @@ console.log(`${answers.length} answers on three nodes, the API was asked ${asked
 console.log('from memory, without a wait:', stores[2].peek('rates'))
 
 // A node that comes later has the values the moment it is ready, even if those that computed them are gone.
-const late = await startNode({ name: 'late@127.0.0.1', cookie: 'hello', connectTo: names })
+const late = await startNode({ name: 'late@127.0.0.1', ...options })
 const lateStore = late.store({ ttl: 60_000, stale: 600_000 })
 await lateStore.ready({ nodes: 3 })
 await nodes[0].close()

@@ -50,7 +50,10 @@ const LAYERS = {
   },
   'engines/database': {
     layers: UP_TO_ENGINE,
-    files: ['node/internals.ts', 'cluster/strategies/{postgres-database,postgres-client,staggered-race}.ts'],
+    files: [
+      'node/{internals,readiness}.ts',
+      'cluster/strategies/{postgres-database,postgres-client,staggered-race}.ts',
+    ],
     packages: ['ioredis'],
   },
   actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },
@@ -60,7 +63,7 @@ const LAYERS = {
   },
   start: {
     layers: [...CORE, 'engines/database', 'actors', 'observe'],
-    files: ['engines/embedded/*.ts', 'engines/embedded/disk/*'],
+    files: ['engines/embedded/*.ts', 'engines/embedded/disk/*', 'engines/embedded/founding/founding.ts'],
   },
   adapters: {
     layers: ['base', TERM, 'start'],
@@ -86,6 +89,7 @@ const LAYERS = {
     files: [
       'index.ts',
       'engines/embedded/embedded-engine.ts',
+      'engines/embedded/founding/{messages,recovery}.ts',
       'engines/embedded/disk/*',
       'engines/database/postgres/schema.ts',
       'engines/database/*/index.ts',
@@ -98,7 +102,7 @@ const LAYERS = {
 /** The subfolders of large folders, from the bottom up. Each may import the earlier ones, but no file of its parent. */
 const SUBFOLDERS = {
   calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
-  'engines/embedded/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  'engines/embedded/replication': ['log', 'replica', 'raft'],
   actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
   observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
 }

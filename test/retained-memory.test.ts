@@ -110,13 +110,11 @@ describe('a retained broadcast', () => {
 })
 
 describe("a store's log", () => {
-  it.for(['write', 'merge'] as const)('pins no slab with a %s whose value is not in the table', async (kind) => {
+  it('pins no slab with a write whose value is not in the table', async () => {
     const log = new Log()
-    const unset = { ttl: undefined, expected: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }
     await expectFreedSlabs((id) => {
-      const writes = [{ ...unset, key: 'k', bytes: Buffer.from([131, 97, id]), stale: 0 }]
-      const operation: Operation =
-        kind === 'write' ? { kind, writes } : { kind, writes, discarded: [], vector: [], sessions: [] }
+      const writes = [{ key: 'k', bytes: Buffer.from([131, 97, id]), ttl: undefined, stale: 0, expected: undefined }]
+      const operation: Operation = { kind: 'write', writes }
       log.append({ version: new Version(1, 'a', id + 1), at: 0, client: '', request: 0, floor: 0, operation })
       log.share(id + 1, () => undefined)
     })

@@ -62,7 +62,7 @@ async function serve({ name, port, epmdPort = 0, redisUrl }) {
 
   if (redisUrl === undefined) {
     const connectTo = HOSTS.slice(0, HOSTS.indexOf(name))
-    const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo })
+    const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo, stores: 'memory:' })
     await node.hostActors({ Room })
     new WebSocketServer({ server }).on('connection', (socket, { url = '' }) => node.connectActor('Room', url, socket))
     process.on('SIGTERM', () => node.leave().then(() => process.exit()))

@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { startPostgres } from '../harness/servers.mjs'
 import { freePort } from '../harness/stage.mjs'
 import { median } from '../harness/statistics.mjs'
+import { inMemory } from '../harness/stores.mjs'
 import { released } from '../participants/nodes.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
@@ -79,7 +80,9 @@ async function serve({ name, epmdPort, root, idleTimeout }) {
   }
 
   const connectTo = HOSTS.filter((other) => other !== name)
-  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo, logger: silentLogger })
+  const storage = process.env.TSUNAGI_STORE ? {} : inMemory(resolve(root, 'dist/index.js'))
+  const network = { epmd: { port: epmdPort }, connectTo }
+  const node = await startNode({ name, cookie: 'bench', ...network, ...storage, logger: silentLogger })
   await node.hostActors({ Reminder, Journal }, { idleTimeout })
   /** @param {string} id @returns {import('../../dist/index.js').RemoteActor<Reminder>} */
   const reminder = (id) => node.actor('Reminder', id, { timeout: 60_000 })

@@ -85,7 +85,14 @@ async function repeat(call, count, concurrency = CONCURRENCY) {
 async function serve({ name, epmdPort }) {
   process.on('disconnect', () => process.exit())
   const connectTo = HOSTS.filter((other) => other !== name)
-  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo, logger: silentLogger })
+  const node = await startNode({
+    name,
+    cookie: 'bench',
+    epmd: { port: epmdPort },
+    connectTo,
+    stores: 'memory:',
+    logger: silentLogger,
+  })
   const plain = { get: () => 0 }
 
   if (name !== CALLER) {

@@ -10,6 +10,7 @@ import { parseArgs } from 'node:util'
 import * as current from '../../dist/index.js'
 import { freePort } from '../harness/stage.mjs'
 import { median } from '../harness/statistics.mjs'
+import { inMemory } from '../harness/stores.mjs'
 
 const RELEASED_DIR = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'
 const ACTORS = 50
@@ -23,8 +24,8 @@ const { values } = parseArgs({
   },
 })
 
-/** @param {typeof current} build */
-async function start({ Actor, silentLogger, startNode }) {
+/** @param {typeof current} build @param {string | URL} entry */
+async function start({ Actor, silentLogger, startNode }, entry) {
   class Counter extends Actor {
     /** @override */
     state = { count: 0, tags: ['new'], rows: /** @type {object[]} */ ([]) }
@@ -44,7 +45,7 @@ async function start({ Actor, silentLogger, startNode }) {
   }
 
   const epmd = { port: await freePort() }
-  const node = await startNode({ name: 'a@127.0.0.1', cookie: 'bench', epmd, logger: silentLogger })
+  const node = await startNode({ name: 'a@127.0.0.1', cookie: 'bench', epmd, ...inMemory(entry), logger: silentLogger })
   await node.hostActors({ Counter })
   /** @type {import('../../dist/index.js').RemoteActor<Counter>[]} */
   const counters = Array.from({ length: ACTORS }, (_, id) => node.actor('Counter', String(id)))
@@ -63,8 +64,8 @@ async function start({ Actor, silentLogger, startNode }) {
   return { node, measure }
 }
 
-const released = await start(createRequire(`${RELEASED_DIR}/package.json`)('tsunagi'))
-const today = await start(current)
+const released = await start(createRequire(`${RELEASED_DIR}/package.json`)('tsunagi'), `${RELEASED_DIR}/dist/index.js`)
+const today = await start(current, new URL('../../dist/index.js', import.meta.url))
 
 for (const method of /** @type {const} */ (['read', 'write', 'replace'])) {
   const ratios = []

@@ -3,10 +3,10 @@ import { createServer } from 'node:http'
 import { pathToFileURL } from 'node:url'
 import { answerParent } from '../harness/children.mjs'
 import { repeat } from '../harness/repeat.mjs'
+import { inMemory } from '../harness/stores.mjs'
 
 /** @type {{ build: string, port: number, httpPort?: number, directory?: string, url?: string }} */
 const { build, port, httpPort, directory, url } = JSON.parse(process.argv[3] ?? '')
-if (url !== undefined) process.env.TSUNAGI_STORE = url
 /** @type {typeof import('../../dist/index.js')} */
 const { Actor, defineTask, startNode } = await import(pathToFileURL(build).href)
 
@@ -54,8 +54,9 @@ class Cart extends Actor {
 }
 
 const listen = { host: '127.0.0.1', port }
-const stores = directory === undefined ? {} : { directory }
-const node = await startNode({ name: 'host@127.0.0.1', cookie: 'bench', epmd: false, listen, stores })
+const stores = directory === undefined ? url : { directory }
+const storage = stores === undefined ? inMemory(build) : { stores }
+const node = await startNode({ name: 'host@127.0.0.1', cookie: 'bench', epmd: false, listen, ...storage })
 await node.hostActors({ Cart, Counter, Scheduler }, { idleTimeout: 3_600_000 })
 /** @param {unknown} id @returns {import('../../dist/index.js').RemoteActor<Counter>} */
 const actor = (id, type = 'Counter') => node.actor(type, `${id}`, { timeout: 60_000 })

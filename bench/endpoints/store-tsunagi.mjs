@@ -32,7 +32,7 @@ const add = (a, b) => a + b
 
 await serveCommands({
   async start(name, cookie, epmdPort) {
-    node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) } })
+    node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) }, stores: 'memory:' })
     return { address: name }
   },
   async join(name) {

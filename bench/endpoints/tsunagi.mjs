@@ -2,6 +2,7 @@
 import { callers } from '../harness/callers.mjs'
 import { lists, noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
+import { inMemory } from '../harness/stores.mjs'
 import { Tally } from '../harness/tally.mjs'
 import { asEctoStructs, moneyTypes, withInstances } from '../harness/typed-rows.mjs'
 
@@ -76,7 +77,15 @@ await serveCommands({
     }
     const logger = tsunagi.silentLogger
     const epmd = { port: Number(epmdPort) }
-    node = await tsunagi.startNode({ name, cookie, epmd, ...registered, ...(tls ? { ...tls, logger } : {}) })
+    const storage = inMemory(/** @type {string} */ (entry))
+    node = await tsunagi.startNode({
+      name,
+      cookie,
+      epmd,
+      ...storage,
+      ...registered,
+      ...(tls ? { ...tls, logger } : {}),
+    })
     node.spawn(
       async (self) => {
         for await (const message of self) tally.take(check(message))

@@ -49,7 +49,8 @@ async function run({ name, names, epmd, redis, members, directory, serve = name.
     const { createTsunagiBackend } = await import('../../dist/adapters/bullmq/index.js')
     const connectTo = names.filter((other) => other !== name)
     const options = { name, cookie: 'bench', epmd: { port: epmd }, connectTo, listen: { host: '127.0.0.1' } }
-    const node = await startNode({ ...options, logger: { debug() {}, info() {}, warn() {}, error: console.error } })
+    const logger = { debug() {}, info() {}, warn() {}, error: console.error }
+    const node = await startNode({ ...options, stores: 'memory:', logger })
     const kept = members === undefined ? {} : { members, ...(members.includes(name) ? { directory } : {}) }
     connection = { node, serve, ...kept }
     factory = /** @type {any} */ (createTsunagiBackend)

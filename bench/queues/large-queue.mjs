@@ -88,7 +88,7 @@ async function serve({ directory, epmd, name, peers, standby, stores }) {
     connectTo: peers,
     listen,
     logger,
-    ...(stores && { stores }),
+    stores: stores ?? 'memory:',
   })
   const connection = { node, directory, standby }
   const queue = new Queue('mails', { connection }, createTsunagiBackend)
@@ -250,8 +250,10 @@ async function run(kind, size, profiles) {
     }
     if (kind === 'events') return
 
+    // Once c has left, b is the only voter, and can restart alone.
+    await survivors[1]?.ask('leave')
     await Promise.all(survivors.map((child) => child.kill()))
-    const restarted = [start('a')]
+    const restarted = [start('b')]
     await measure(`${size} ${kind}, restart`, restarted, () => expectCount(restarted))
   } finally {
     await Promise.all(children.map((child) => child.kill()))

@@ -17,7 +17,13 @@ else await run(name, Number(port))
 
 /** @param {string} name @param {number} port the EPMD port */
 async function run(name, port) {
-  const node = await startNode({ name: `${name}@127.0.0.1`, cookie: 'bench', epmd: { port }, connectTo: 'a@127.0.0.1' })
+  const node = await startNode({
+    name: `${name}@127.0.0.1`,
+    cookie: 'bench',
+    epmd: { port },
+    connectTo: 'a@127.0.0.1',
+    stores: 'memory:',
+  })
   const store = node.store()
   await store.ready()
   process.on('disconnect', () => process.exit())

@@ -16,6 +16,7 @@ import { Redis } from 'ioredis'
 import { Keyv } from 'keyv'
 import { freePort } from '../harness/stage.mjs'
 import { median } from '../harness/statistics.mjs'
+import { inMemory } from '../harness/stores.mjs'
 import { released } from '../participants/nodes.mjs'
 
 const NAMES = ['loader', 'follower', 'other', 'non-member'].map((name) => `${name}@127.0.0.1`)
@@ -60,7 +61,7 @@ async function serve({ build, name, epmdPort, redisPort }) {
   const { KeyvTsunagi } = await import(new URL('adapters/keyv.js', build).href)
   const members = NAMES.slice(0, 3)
   const connectTo = NAMES.filter((other) => other !== name)
-  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo })
+  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo, ...inMemory(build) })
   /** @param {string} name @param {object} options */
   const keyv = (name, options = {}) =>
     new Keyv({ store: new KeyvTsunagi(node, { name, loader: NAMES.slice(0, 1), ...options }) })

@@ -9,6 +9,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { answerParent, startChild } from '../harness/children.mjs'
 import { median } from '../harness/statistics.mjs'
+import { inMemory } from '../harness/stores.mjs'
 import { released } from '../participants/nodes.mjs'
 
 const WARM_UP_ROUNDS = 2
@@ -84,6 +85,7 @@ async function runChild({ entry }) {
     cookie: 'bench',
     epmd: false,
     listen: false,
+    ...inMemory(entry),
   })
   const store = node.store()
   await store.ready()

@@ -106,17 +106,18 @@ async function rejoin(cluster) {
   const directory = mkdtempSync(join(tmpdir(), 'tsunagi-large-store-'))
   try {
     const before = await cluster.start('a')
-    await before.call('open', { directory })
+    await before.call('open', { directory: join(directory, 'a') })
     await before.call('fill', sessions, bytes)
     const running = await before.call('measure')
 
     const loader = await cluster.start('b')
-    await loader.call('open', {})
+    // A vote never moves from a directory into memory.
+    await loader.call('open', { directory: join(directory, 'b') })
     await before.kill()
     await loader.call('fill', sessions, bytes)
 
     const after = await cluster.start('a')
-    await after.call('open', { directory })
+    await after.call('open', { directory: join(directory, 'a') })
     const rejoined = await after.call('measure')
     expectSize(rejoined)
     addTurn(`join with an outdated directory (${seconds(rejoined.wallMs)}, ${seconds(rejoined.cpuMs)} CPU)`, rejoined)

@@ -10,6 +10,7 @@ import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
 import { answerParent, startChild } from '../harness/children.mjs'
 import { median } from '../harness/statistics.mjs'
+import { inMemory } from '../harness/stores.mjs'
 import { released } from '../participants/nodes.mjs'
 
 const WARM_UP_ROUNDS = 15
@@ -88,7 +89,13 @@ async function measure() {
 /** @param {{ entry: string }} setup */
 async function runChild({ entry }) {
   const { Actor, startNode } = await import(entry)
-  const node = await startNode({ name: 'operations@127.0.0.1', cookie: 'bench', epmd: false, listen: false })
+  const node = await startNode({
+    name: 'operations@127.0.0.1',
+    cookie: 'bench',
+    epmd: false,
+    listen: false,
+    ...inMemory(entry),
+  })
   const store = node.store()
   await store.put('plain', MAP)
   await store.put('dated', { ...MAP, seenAt: new Date(0) })

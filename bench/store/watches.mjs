@@ -55,7 +55,13 @@ async function measure(watches) {
 /** @param {{ watches: string }} setup */
 async function runChild({ watches }) {
   const { startNode } = await import('../../dist/index.js')
-  const node = await startNode({ name: 'watches@127.0.0.1', cookie: 'bench', epmd: false, listen: false })
+  const node = await startNode({
+    name: 'watches@127.0.0.1',
+    cookie: 'bench',
+    epmd: false,
+    listen: false,
+    stores: 'memory:',
+  })
   const store = node.store()
   await store.ready()
   for (let i = 0; i < WATCHES; i++) {

@@ -6,6 +6,7 @@ const node = await startNode({
   name: `${process.argv[2]}@127.0.0.1`,
   cookie: 'hello',
   cluster: 'clustor', // a restarted loader must find the nodes that have the data
+  stores: 'memory:', // as in Clustorage; the default is a directory
 })
 
 // A node runs functions only from the nodes that it lists in `from`.

@@ -9,7 +9,7 @@ import { startNode } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 
 const people = ['ada', 'alan', 'barbara', 'donald', 'edsger', 'grace', 'joe', 'leslie', 'radia', 'robert']
-const node = await startNode({ cluster: 'emails' })
+const node = await startNode({ cluster: 'emails', stores: 'memory:' })
 const emails = new Queue('emails', { connection: node }, createTsunagiBackend)
 await emails.addBulk(people.map((to) => ({ name: 'email', data: { to } })))
 

@@ -7,7 +7,7 @@ import { startNode } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 
 const [, , name] = process.argv
-const node = await startNode({ cluster: 'emails' })
+const node = await startNode({ cluster: 'emails', stores: 'memory:' })
 
 async function send({ data }) {
   console.log(`${name} is sending an email to ${data.to}`)

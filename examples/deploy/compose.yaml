@@ -10,8 +10,8 @@ services:
       # Replicas cannot share a host port, so Docker picks a free one for each.
       - "127.0.0.1::8080"
     environment:
-      # Compose stops old containers before it starts new ones, so the data must be on disk.
-      DATA_DIR: /data
+      # Compose stops old containers before it starts new ones, so the store's directory must be on a volume.
+      XDG_STATE_HOME: /data
       TSUNAGI_PEERS: app
       TSUNAGI_COOKIE: ${TSUNAGI_COOKIE:?the secret that all nodes share}
     volumes:

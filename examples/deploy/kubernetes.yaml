@@ -1,9 +1,9 @@
-# Three nodes that keep their data in memory, and find each other through a headless Service:
+# Three nodes that replicate their data, and find each other through a headless Service:
 #
 #   kubectl create secret generic tsunagi --from-literal=cookie=$(openssl rand -hex 20)
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# Build the image from the Dockerfile in this directory. For data that survives a full restart, add TSUNAGI_STORE to the
+# Build the image from the Dockerfile in this directory. For data that outlives the last pod, add TSUNAGI_STORE to the
 # environment, as docs/operate/production.md describes, or use statefulset.yaml instead.
 apiVersion: v1
 kind: Service
@@ -36,7 +36,7 @@ spec:
     spec:
       # 5 s for preStop, 5 s to drain HTTP, and up to 27 s for node.leave() to hand over its data.
       terminationGracePeriodSeconds: 40
-      # Prefers separate machines, so that one failure does not take every copy of the data.
+      # Prefers separate machines, so that one failure does not take the quorum.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
@@ -60,12 +60,11 @@ spec:
                 secretKeyRef:
                   name: tsunagi
                   key: cookie
-            # A pod that cannot reach the others stays unready, instead of replacing their data with an empty store.
-            - name: TSUNAGI_BOOTSTRAP
-              value: strict
             # A fixed port, for the NetworkPolicy below.
             - name: TSUNAGI_PORTS
               value: "4370"
+            - name: XDG_STATE_HOME
+              value: /data
           ports:
             - name: http
               containerPort: 8080
@@ -84,6 +83,9 @@ spec:
               path: /alive
               port: http
             timeoutSeconds: 5
+          volumeMounts:
+            - name: data
+              mountPath: /data
           # Every pod holds all of the data.
           resources:
             requests:
@@ -91,8 +93,12 @@ spec:
               memory: 512Mi
             limits:
               memory: 512Mi
+      volumes:
+        # A container's own files are discarded when it restarts, and its vote would be lost with them.
+        - name: data
+          emptyDir: {}
 ---
-# Evicts one pod at a time while machines are drained, so that the others keep the data.
+# Evicts one pod at a time while machines are drained, so that the others keep the quorum.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -3,8 +3,8 @@ import { createServer } from 'node:http'
 import { setTimeout } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 
-// statefulset.yaml sets all three variables. Without them, nodes name themselves and keep the count in memory.
-const { DATA_DIR, MEMBERS, NODE_NAME } = process.env
+// statefulset.yaml sets both variables. Without them, nodes name themselves, and the store picks its voters.
+const { MEMBERS, NODE_NAME } = process.env
 
 // On Fly.io, `<app>.internal` resolves to all Machines. Elsewhere, the peers come from TSUNAGI_PEERS.
 const { FLY_APP_NAME } = process.env
@@ -16,7 +16,7 @@ node.on('nodeup', (name) => console.log(`+ ${name}`))
 node.on('nodedown', (name, { reason }) => console.log(`- ${name}: ${reason}`))
 
 // Open stores before answering probes: readiness covers only the stores that are open.
-const store = node.store({ directory: DATA_DIR, members: MEMBERS?.split(',') })
+const store = node.store({ members: MEMBERS?.split(',') })
 
 const probes = new Map([
   ['/alive', () => true],

@@ -1,4 +1,4 @@
-# Three members with fixed names and disks. Their data survives a full restart and a network partition:
+# Three members with fixed names and disks. Their data outlives the pods:
 #
 #   kubectl create secret generic tsunagi --from-literal=cookie=$(openssl rand -hex 20)
 #   kubectl apply -f examples/deploy/statefulset.yaml
@@ -64,7 +64,7 @@ spec:
               value: app@$(POD).$(DOMAIN)
             - name: MEMBERS
               value: app@tsunagi-0.$(DOMAIN),app@tsunagi-1.$(DOMAIN),app@tsunagi-2.$(DOMAIN)
-            - name: DATA_DIR
+            - name: XDG_STATE_HOME
               value: /data
             - name: TSUNAGI_PEERS
               value: tsunagi-nodes

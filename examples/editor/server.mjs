@@ -9,7 +9,7 @@ const [SYNC, STATE_VECTOR, DIFF] = [0, 0, 1]
 const sync = (step, bytes) => Buffer.concat([Buffer.of(SYNC, step), encode((to) => writeVarUint8Array(to, bytes))])
 
 class Doc extends ConnectedActor {
-  state = { updates: 0 } // Both sides of a partition can use the same number, so keys also have a random part.
+  state = { updates: 0 }
   #doc = new Y.Doc()
 
   async onStart() {
@@ -25,7 +25,7 @@ class Doc extends ConnectedActor {
     if (message[0] !== SYNC) return this.broadcast(message) // Cursors are not stored.
     const bytes = readVarUint8Array(createDecoder(message.subarray(2)))
     if (message[1] === STATE_VECTOR) return connection.send(sync(DIFF, Y.encodeStateAsUpdate(this.#doc, bytes)))
-    this.storage.put(`${String(++this.state.updates).padStart(12, '0')}:${crypto.randomUUID()}`, bytes)
+    this.storage.put(String(++this.state.updates).padStart(12, '0'), bytes)
     this.broadcast(message, { except: connection })
     Y.applyUpdate(this.#doc, bytes) // This comes last, because a rollback does not restore #doc.
   }

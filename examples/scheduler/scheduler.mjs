@@ -5,7 +5,9 @@ import { setTimeout } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 
 const names = ['one@127.0.0.1', 'two@127.0.0.1', 'three@127.0.0.1']
-const node = await startNode({ name: `${process.argv[2]}@127.0.0.1`, cookie: 'hello', connectTo: names })
+const name = `${process.argv[2]}@127.0.0.1`
+// Without `memory:`, the next start would continue the count.
+const node = await startNode({ name, cookie: 'hello', connectTo: names, stores: 'memory:' })
 const store = node.store()
 await store.ready({ nodes: 1, timeout: 60_000 })
 

@@ -5,7 +5,7 @@ import { start } from 'node:repl'
 import { startNode } from 'tsunagi'
 
 const name = process.argv[2] ?? 'app1'
-const node = await startNode({ name: `${name}@127.0.0.1`, cluster: 'clustor' })
+const node = await startNode({ name: `${name}@127.0.0.1`, cluster: 'clustor', stores: 'memory:' })
 
 const from = ['app1@127.0.0.1', 'app2@127.0.0.1', 'app3@127.0.0.1']
 const store = node.store({ loader: from[0], functions: { from } })

@@ -1,4 +1,3 @@
-import { BUILT_IN_STORE } from '../base/internal-protocol.ts'
 import { withNode } from '../base/node-argument.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
@@ -18,7 +17,7 @@ export interface OpenStore {
 export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions): () => Promise<OpenStore> {
   const opened = withNode(given, (node) => ({
     node,
-    store: node.store(withKeepDefault(node, { ...options, ...BUILT_IN_STORE })),
+    store: node.store(withKeepDefault(node, options)),
   }))
 
   let ready = opened.then(async (it) => {

@@ -82,6 +82,7 @@ export type ErrorCode =
   | 'ERR_SERVICE'
   | 'ERR_STORE_DISK'
   | 'ERR_STORE_LOCKED'
+  | 'ERR_STORE_SPLIT'
   | 'ERR_STORE_REFUSED'
   | 'ERR_SYNC_NODES'
   | 'ERR_TIMEOUT'

@@ -43,21 +43,6 @@ export function heapUsedBytes(): number {
   return bytes
 }
 
-/** V8 starts a major collection once this much memory has been allocated outside its heap since the last one. */
-const EXTERNAL_MEMORY_LIMIT_BYTES = 64 * 2 ** 20
-
-/**
- * Prompts V8 to start an incremental collection. Without that, it would notice a large released structure only after
- * the heap has grown to several times its size. The buffer is never touched, so it takes no physical memory.
- */
-export function requestCollection(): void {
-  try {
-    Buffer.allocUnsafeSlow(2 * EXTERNAL_MEMORY_LIMIT_BYTES)
-  } catch {
-    // A failed allocation has caused a collection, too.
-  }
-}
-
 /**
  * Each function returns the size of data that a service keeps outside its store. It counts toward the stores' memory
  * limit.

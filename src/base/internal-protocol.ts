@@ -10,15 +10,5 @@ export const BEFORE_WITHDRAWAL = Symbol.for('tsunagi.before-withdrawal')
 /** An adapter emits this event on its pub/sub when it sends a request, whose reply needs unique node names. */
 export const USES_NODE_NAMES = Symbol.for('tsunagi.uses-node-names')
 
-const IS_BUILT_IN = Symbol.for('tsunagi.built-in-store')
-
-/** Added to the options of a store that actors or an adapter open on the application's behalf. */
-export const BUILT_IN_STORE: object = Object.freeze({ [IS_BUILT_IN]: true })
-
-/** Whether a store's options include {@link BUILT_IN_STORE}. */
-export function isBuiltInStore(options: object): boolean {
-  return IS_BUILT_IN in options
-}
-
 /** A store option that names a service. The store is only used for that service until someone else opens it too. */
 export const ONLY_FOR_SERVICE = Symbol.for('tsunagi.only-for-service')

@@ -1,9 +1,13 @@
 import { createHash, randomUUID } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { hostname, networkInterfaces } from 'node:os'
+import { basename, dirname, extname } from 'node:path'
 
 /** Prefix of the link feature whose value is the node's {@link processIdentity}. */
 export const PROCESS_FEATURE = 'process:'
+
+/** Prefix of the link feature whose value is the node's {@link workerThreadId}, if it has one. */
+export const THREAD_FEATURE = 'thread:'
 
 /** The kernel's flag for a thread that will run no more code. */
 const PF_EXITING = 0x4
@@ -13,11 +17,35 @@ let fingerprint: string | undefined
 
 /** Describes this process, so that a peer on the same system can check whether it is still running. */
 export function processIdentity(): string {
-  if (identity === undefined) {
-    const system = createHash('sha256').update(`${hostname()} ${systemId()}`).digest('hex').slice(0, 32)
-    identity = `${system}:${process.pid}:${startTime(process.pid) ?? ''}`
-  }
+  identity ??= `${digest(`${hostname()} ${systemId()}`)}:${process.pid}:${startTime(process.pid) ?? ''}`
   return identity
+}
+
+/** Equal for the processes of one user on one system, which can see each other's files and exits. */
+export function userId(): string {
+  return digest(`${hostname()} ${systemId()} ${process.getuid?.()}`)
+}
+
+/** Equal for the processes on one machine, even in different containers. On Linux, it identifies the current boot. */
+export function machineId(): string {
+  return digest(systemId().split(' ')[0] as string).slice(0, 16)
+}
+
+function digest(text: string): string {
+  return createHash('sha256').update(text).digest('hex').slice(0, 32)
+}
+
+/** Returns `api` for `api.js`, `api/index.js` and `api/dist/main.js`. */
+export function programName(): string {
+  const [, started = ''] = process.argv
+  // pm2 runs its own wrapper script, which then loads the application.
+  let path = /ProcessContainer\w*\.js$/.test(started) ? (process.env.pm_exec_path ?? started) : started
+  let name = basename(path, extname(path))
+  while (/^(?:index|main|server|dist|build|src|bin|lib|)$/.test(name) && dirname(path) !== path) {
+    path = dirname(path)
+    name = basename(path)
+  }
+  return name.replace(/[^\w-]/g, '') || 'node'
 }
 
 /** The state of the process with a {@link processIdentity}. Undefined if it belongs to another machine or container. */

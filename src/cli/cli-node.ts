@@ -105,7 +105,7 @@ export async function startCliNode(
         // The command reports errors itself.
         logger: silentLogger,
       },
-      { cookieOrigin: cookie.origin ?? cookie.from },
+      { cookieOrigin: cookie.origin ?? cookie.from, isVisitor: true },
     )
 
   // The CLI node listens only for a loopback target, because only then is its own host name sure to be reachable.

@@ -21,7 +21,10 @@ export function createCommands(): Command[] {
       )
       .addOption(cookieOption)
       .option('--cluster <name>', 'find and join the nodes that were started with the same name')
-      .option('--stores <url>', 'where stores keep their data, such as file:./data (default: TSUNAGI_STORE, or memory)')
+      .option(
+        '--stores <url>',
+        'where stores keep their data, such as file:./data (default: TSUNAGI_STORE, or ~/.local/state/tsunagi)',
+      )
       .option('--connect <node...>', 'nodes to stay connected to', listArgument)
       .option('--visible', 'join the cluster as a visible node')
       .addOption(new Option('--hidden', 'join the cluster as a hidden node (default)').conflicts('visible'))
@@ -126,7 +129,7 @@ export function createCommands(): Command[] {
       .action(lazily(async () => (await import('./pubsub.ts')).sub))
       .addHelpText('after', example('tsunagi sub app@127.0.0.1 MyApp.PubSub sensors --cookie secret')),
     new Command('store')
-      .description("Read, write, watch, export and import a Tsunagi node's key-value store.")
+      .description("Read, write, watch, back up and recover a Tsunagi node's key-value store.")
       .helpCommand(false)
       .addCommand(
         remoteCommand('list', 'List the stores of the node.')
@@ -200,6 +203,15 @@ export function createCommands(): Command[] {
           .option('--as <name>', "connect under this name, which --functions needs in the node's functions.from")
           .option('--restart', 'discard an interrupted import and everything written since, instead of resuming it')
           .action(lazily(async () => (await import('./backup/backup.ts')).importStore)),
+      )
+      .addCommand(
+        remoteCommand('recover', 'Continue without the missing voters, which must be gone for good.', {
+          timeout: 60_000,
+        })
+          .option('--store <name>', 'name of the store (default: every store without a loader)')
+          .option('--yes', 'do not ask for confirmation')
+          .action(lazily(async () => (await import('./store-recover.ts')).recover))
+          .addHelpText('after', example('tsunagi store recover app@127.0.0.1 --cookie secret')),
       )
       .addCommand(
         new Command('schema')

@@ -16,6 +16,8 @@ export interface SelectedNodes {
   readonly errors: readonly unknown[]
   /** Whether the answer is complete, so that any node missing from it can be considered gone. */
   readonly whole: boolean
+  /** Whether the strategy knows no node at all, not even this one or one that is skipped. */
+  readonly isEmpty: boolean
 }
 
 /** The options that select and name the nodes of an answer. */
@@ -69,7 +71,7 @@ export class DiscoveredNodes {
     const known = whole ? found : this.#mergePartial(found)
     const nodes = select(known.values(), options, rejected)
     this.#found = known
-    return { nodes, rejected: rejected.list, errors: incomplete, whole }
+    return { nodes, rejected: rejected.list, errors: incomplete, whole, isEmpty: known.size === 0 }
   }
 
   /**
@@ -80,7 +82,7 @@ export class DiscoveredNodes {
   selectAgain(options: SelectionOptions): SelectedNodes {
     const rejected = new RejectedNames()
     const nodes = select(this.#found.values(), options, rejected)
-    return { nodes, rejected: rejected.list, errors: [], whole: false }
+    return { nodes, rejected: rejected.list, errors: [], whole: false, isEmpty: this.#found.size === 0 }
   }
 
   /** Whether the strategy has found this node, selected or not. */

@@ -4,6 +4,7 @@ import { getOrAdd } from '../base/maps.ts'
 import { isRetryQueued, lastSlowFailure } from '../base/resolve-host.ts'
 import { withTimeout } from '../base/wait.ts'
 import { type ResolvedPeers, resolveAddresses } from '../erlang/peers/own-address.ts'
+import type { ListedHost } from '../node/bootstrap.ts'
 import { type EpmdAnswer, type EpmdFilter, EpmdHosts } from './strategies/epmd.ts'
 import { combinedError } from './strategies/staggered-race.ts'
 import type { PartialAnswer, StrategyContext } from './strategy.ts'
@@ -31,6 +32,8 @@ export class ListedPeers {
   readonly #accepts: EpmdFilter
   /** By address. Each remembers its last answer. */
   readonly #epmds = new Map<string, EpmdHosts>()
+  /** The addresses at which the last lookup has seen a BEAM node, or a node of another cluster. */
+  readonly #withOutsiders = new Set<string>()
   /** The peers whose names were too slow for the last lookup. */
   #slowPeers: readonly string[] = []
 
@@ -41,7 +44,9 @@ export class ListedPeers {
 
   async discover(context: StrategyContext): Promise<PartialAnswer> {
     const timeoutMs = (context.progress?.timeoutMs ?? Number.POSITIVE_INFINITY) * TIMEOUT_SHARE
+    this.#withOutsiders.clear()
     const searches = await this.#searchAll(context, timeoutMs)
+    context.bootstrap?.reportHosts(searches.map((search) => this.#describe(search)))
     const timeouts = this.#takeTimeouts(searches, timeoutMs)
     const resolved = searches.flatMap((it) => (this.#slowPeers.includes(it.peer ?? '') ? [] : (it.resolved ?? [])))
     const gaps = [...timeouts, ...resolved.flatMap((it) => it.errors)]
@@ -64,7 +69,12 @@ export class ListedPeers {
     const searches: PeerSearch[] = (this.#peers.length === 0 ? [undefined] : this.#peers).map((peer) => ({ peer }))
     const queries = new Map<string, Promise<EpmdAnswer>>()
     const query = (host: string): Promise<EpmdAnswer> => {
-      const epmd = getOrAdd(this.#epmds, host, () => new EpmdHosts(this.#accepts))
+      const accepts: EpmdFilter = (entry, alive) => {
+        if (this.#accepts(entry, alive)) return true
+        this.#withOutsiders.add(host)
+        return false
+      }
+      const epmd = getOrAdd(this.#epmds, host, () => new EpmdHosts(accepts))
       return getOrAdd(queries, host, () => epmd.query(context, [{ host, port: undefined }]))
     }
 
@@ -91,6 +101,17 @@ export class ListedPeers {
 
     if (queries.size > 0) for (const host of this.#epmds.keys()) if (!queries.has(host)) this.#epmds.delete(host)
     return searches
+  }
+
+  #describe({ peer = 'localhost', resolved, answers = [] }: PeerSearch): ListedHost {
+    const addresses = resolved?.addresses ?? []
+    const isMissing = (address: string, i: number): boolean =>
+      !answers[i]?.nodes.length && !this.#withOutsiders.has(address)
+    // A machine can have an address in each family, and its EPMD may listen on only one of them.
+    const families = [...new Set(addresses.map((address) => isIP(address)))]
+    const lacksNode = (family: number): boolean => addresses.some((it, i) => isIP(it) === family && isMissing(it, i))
+    const nodes = answers.flatMap((answer) => answer.nodes.map(({ name }) => name))
+    return { host: peer, nodes, isPartial: families.length > 0 && families.every(lacksNode) }
   }
 
   /** Returns an error for each peer that has not answered in time, and remembers the slow names. */

@@ -24,7 +24,6 @@ export const variables: Readonly<Record<string, Read>> = {
     const visible = parseBooleanFlag(text)
     return visible === undefined ? 'true or false' : { visible }
   },
-  TSUNAGI_BOOTSTRAP: (bootstrap) => (bootstrap === 'auto' || bootstrap === 'strict' ? { bootstrap } : 'auto or strict'),
   TSUNAGI_LISTEN: (text) => {
     const listen = text.toLowerCase() === 'false' ? false : parseListenAddress(text)
     return listen === undefined ? 'host:port, host, :port, or false' : { listen }

@@ -49,8 +49,8 @@ export interface ResolvedSettings extends Config {
 
 /**
  * Reads and validates node options from a file and from environment variables, which take precedence. `startNode`
- * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE`, `TSUNAGI_BOOTSTRAP` and
- * `TSUNAGI_APART`, and warns about the other variables.
+ * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE` and `TSUNAGI_APART`, and
+ * warns about the other variables.
  *
  * @throws ConfigError (`ERR_CONFIG`) that names the file or variable, the option and the value; OptionError
  *

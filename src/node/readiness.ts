@@ -27,10 +27,8 @@ export interface ReadinessSource {
   readonly hasCaughtUp: boolean
   /** The peers and topologies that must answer before it can catch up. */
   readonly awaited?: readonly string[]
-  /** Why it must not start, such as a doubt under `bootstrap: 'strict'`, and the way out. */
-  readonly bootstrapProblem?: string | undefined
-  /** Whether it has acknowledged a write that a merge could discard. */
-  readonly hasMergeableWrites?: boolean
+  /** Why it cannot start or continue, and the way out. */
+  readonly problem?: string | undefined
   /** Why this member does not count toward a quorum that the other members currently have. */
   readonly quorumProblem?: string | undefined
 }
@@ -56,8 +54,8 @@ export function unreadyReason(
   const { startupProblem } = versionGate
   if (startupProblem !== undefined) return `the node is waiting: ${startupProblem}`
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
-  for (const { bootstrapProblem, description } of readiness) {
-    if (bootstrapProblem !== undefined) return `${description} is waiting: ${bootstrapProblem}`
+  for (const { problem, description } of readiness) {
+    if (problem !== undefined) return `${description} is waiting: ${problem}`
   }
   if (initialDiscovery.sourceQuestion === 'unanswered') return 'discovery has not answered yet'
   if (initialDiscovery.sourceQuestion === 'stale') return "DNS does not list this node's address yet"

@@ -7,7 +7,8 @@ import type { ActorsReport } from '../actors/host/report.ts'
 import { NodeActors } from '../actors/node-actors.ts'
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { instance, oneOf, plainObject, rejectArgument, rejectUnknownOptions } from '../base/options.ts'
+import { instance, plainObject, rejectArgument, rejectUnknownOptions } from '../base/options.ts'
+import { programName } from '../base/os-process.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import {
@@ -15,7 +16,6 @@ import {
   defaultNodeName,
   type NamedCluster,
   namedCluster,
-  programName,
   resolveCluster,
 } from '../cluster/named-cluster.ts'
 import { checkoutFeatures, reportOtherCheckout } from '../cluster/other-checkouts.ts'
@@ -23,6 +23,7 @@ import type { Topology } from '../cluster/topology.ts'
 import { checkTopologies, Topologies } from '../cluster/topology.ts'
 import type { TopologyOptions } from '../cluster/topology-options.ts'
 import { mesh } from '../engines/embedded/embedded-engine.ts'
+import { foundingOf } from '../engines/embedded/founding/founding.ts'
 import {
   type ClusterMetadata,
   NODE_OPTIONS,
@@ -42,13 +43,14 @@ import { PubSubs } from '../pubsub/pubsubs.ts'
 import { type ServiceClient, serviceClient, type TypedServiceClient } from '../store/services/service-client.ts'
 import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
+import type { StoreFallback } from '../store/store-fallback.ts'
 import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
+import { chooseFallback } from './choose-fallback.ts'
 import { announceCleanExit } from './clean-exit.ts'
 import { warnOfIgnoredVariables } from './ignored-variables.ts'
 import { addNamedNode } from './named-nodes.ts'
 import { ReloadDetector } from './reload-detector.ts'
-import { checkForMissingDefaults, type StoreCheck, warnOfUrlObjects } from './store-warnings.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
 /** Options for `startNode`: the node's own options, plus options for the components that start with it. */
@@ -81,20 +83,12 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
   readonly store?: StoreOptions
   /**
    * Where all stores of this node keep their data, including the adapters' stores: `{ engine: postgres(url) }`,
-   * `{ directory }`, `{ members }`, or a `postgres://`, `redis://` or `file:` URL. A store's own options take
-   * precedence. Default: the URL in `TSUNAGI_STORE`, or else the memory of the nodes.
+   * `{ directory }`, `{ members }`, or a `postgres://`, `redis://` or `file:` URL, or `memory:`. A store's own
+   * options take precedence. Default: the URL in `TSUNAGI_STORE`, or else a directory in
+   * `$XDG_STATE_HOME/tsunagi` or `~/.local/state/tsunagi`. Size-limited stores and tests default to memory.
    */
   readonly stores?: StoreDefaults | string
-  /**
-   * What a store without data does if another node may be running but cannot be reached, as after a wrong cookie or a
-   * DNS outage. `auto` starts it empty, with a warning. `strict` keeps the store and the node unready, without a time
-   * limit, so that a rolling deploy stops. Stores with `members` or on a server are not affected. See
-   * `docs/operate/bootstrap.md`. Default: `TSUNAGI_BOOTSTRAP`, or else `auto`.
-   */
-  readonly bootstrap?: 'auto' | 'strict'
 }
-
-const bootstrapMode = oneOf('auto', 'strict')
 
 /**
  * Checks options as `startNode` does, without starting a node.
@@ -115,24 +109,22 @@ function splitOptions(options: StartOptions) {
     'tracing',
     'store',
     'stores',
-    'bootstrap',
   ])
-  const {
-    cluster,
-    topologies = {},
-    dashboard,
-    observable = true,
-    tracing,
-    store,
-    stores,
-    bootstrap,
-    ...nodeOptions
-  } = options
-  if (bootstrap !== undefined) bootstrapMode(bootstrap, 'bootstrap')
+  const { cluster, topologies = {}, dashboard, observable = true, tracing, store, stores, ...nodeOptions } = options
   checkTopologies(topologies)
   if (typeof store === 'string') {
     // The value is left out, because a URL may contain a password.
     throw new OptionError('store', undefined, '', 'store: expected an object, got a string (did you mean stores?)')
+  }
+  // A `URL` has no own properties, so it would pass for an empty object.
+  for (const option of ['store', 'stores'] as const) {
+    if (!(options[option] instanceof URL)) continue
+    throw new OptionError(
+      option,
+      undefined,
+      '',
+      `${option}: got a URL object. Pass a string, as in \`stores: url.href\``,
+    )
   }
   if (typeof stores === 'string') checkStoreUrl(stores, 'stores')
   else if (stores !== undefined) checkStoreDefaults(stores)
@@ -145,6 +137,12 @@ function splitOptions(options: StartOptions) {
   if (named !== undefined && named.peers.length > 0 && nodeOptions.epmd === false)
     throw new OptionError('epmd', false, 'an EPMD, which `cluster` needs to find nodes at its `peers` or TSUNAGI_PEERS')
   return { cluster: named, topologies, dashboard, observable: checkObservable(observable), tracing, store, nodeOptions }
+}
+
+/** What the CLI and test clusters tell a node about itself. */
+interface StartMetadata extends ClusterMetadata {
+  /** The node only runs a CLI command, and keeps no store. */
+  readonly isVisitor?: boolean
 }
 
 /** How long `startNode` waits for the other nodes in its cluster. */
@@ -172,23 +170,24 @@ export class TsunagiNode extends LocalNode {
   readonly #pubsubs: PubSubs
   readonly #stores: Stores
   readonly #actors: NodeActors = new NodeActors(this)
-  #checkStore: StoreCheck | undefined
   #reloads: ReloadDetector | undefined
   #dashboard: Dashboard | undefined
   #closing: Promise<void> | undefined
 
   /** Use `startNode`. Only the CLI and test clusters pass `about`, and they decide which variables apply. */
-  static override start(options: StartOptions, about?: ClusterMetadata): Promise<TsunagiNode> {
+  static override start(options: StartOptions, about?: StartMetadata): Promise<TsunagiNode> {
     return withoutContext(() => TsunagiNode.#start(options, about))
   }
 
-  static async #start(options: StartOptions, about: ClusterMetadata | undefined): Promise<TsunagiNode> {
+  static async #start(options: StartOptions, about: StartMetadata | undefined): Promise<TsunagiNode> {
     const { cluster, topologies, dashboard, observable, tracing, store, nodeOptions } = splitOptions(options)
     if (about === undefined) warnOfIgnoredVariables(options)
-    const bootstrap = options.bootstrap ?? bootstrapMode(process.env.TSUNAGI_BOOTSTRAP || 'auto', 'TSUNAGI_BOOTSTRAP')
     const tracer = await tracing?.open()
-    const storeDefaults = await resolveStoreDefaults(options.stores)
-    const make = (foundation: Foundation): TsunagiNode => new TsunagiNode(foundation, observable, storeDefaults)
+    const { inMemory: choseMemory = false, ...storeDefaults } = await resolveStoreDefaults(options.stores)
+    const hasTopologies = Object.keys(topologies).length > 0
+    const facts = { cluster, hasTopologies, choseMemory, isVisitor: about?.isVisitor === true }
+    const make = (foundation: Foundation): TsunagiNode =>
+      new TsunagiNode(foundation, observable, storeDefaults, chooseFallback(foundation.options, facts))
     const node = await (cluster === undefined
       ? LocalNode.startAs(nodeOptions, make, about)
       : startNamed(cluster, nodeOptions, (named, generated) =>
@@ -197,9 +196,7 @@ export class TsunagiNode extends LocalNode {
 
     try {
       internalsOf(node).processes.tracer = tracer
-      internalsOf(node).initialDiscovery.bootstrap.isStrict = bootstrap === 'strict'
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
-      warnOfUrlObjects(options, node.logger)
       // With a fixed name, a reload fails instead, because the name is taken.
       if ((options.name ?? options.sname) === undefined) {
         node.#reloads = new ReloadDetector(node.name, cluster?.name, internalsOf(node))
@@ -208,7 +205,7 @@ export class TsunagiNode extends LocalNode {
       const open = async (): Promise<void> => {
         // A store that opened first would conclude that its node is alone, and the dashboard would report ready without it.
         if (cluster !== undefined) await node.#join(cluster)
-        if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
+        if (store !== undefined) node.store(store)
         if (dashboard === undefined) return
         const { openDashboard } = await import('../observe/dashboard.ts')
         node.#dashboard = await openDashboard(node, dashboard)
@@ -222,11 +219,19 @@ export class TsunagiNode extends LocalNode {
   }
 
   /** @param observable what other nodes may see and do; undefined allows nothing */
-  protected constructor(foundation: Foundation, observable: Observable | undefined, storeDefaults: StoreDefaults = {}) {
+  protected constructor(
+    foundation: Foundation,
+    observable: Observable | undefined,
+    storeDefaults: StoreDefaults = {},
+    fallback: StoreFallback = 'memory',
+  ) {
     super(foundation)
     this.#topologies = new Topologies(internalsOf(this))
     this.#pubsubs = new PubSubs(this)
-    this.#stores = new Stores(this, storeDefaults, mesh())
+    this.#stores = new Stores(this, storeDefaults, mesh(), fallback)
+    const founding = foundingOf(this)
+    // The CLI's TSUNAGI_STORE says nothing about the cluster that it visits.
+    if (fallback !== 'visitor') founding.placements = this.#stores
     const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
     if (observable !== undefined) new ReportService(this, observable, observe)
     announceCleanExit(this, this.core, this.services)
@@ -246,20 +251,7 @@ export class TsunagiNode extends LocalNode {
    * @throws TsunagiError `ERR_CLOSED`
    */
   topology(name: string, options?: TopologyOptions): Topology {
-    const isFirst = this.#topologies.list().length === 0
-    const topology = this.#topologies.get(name, options)
-    if (isFirst) this.#warnAboutEarlyWrites(name)
-    return topology
-  }
-
-  #warnAboutEarlyWrites(topology: string): void {
-    const { initialDiscovery, logger, readiness } = internalsOf(this)
-    const store = initialDiscovery.hasConnected ? undefined : [...readiness].find((it) => it.hasMergeableWrites)
-    if (store === undefined) return
-
-    const what = `the topology ${topology} was added after ${store.description} had accepted writes alone`
-    const advice = 'Pass `topologies` to startNode, or add the topology before you open a store'
-    logger.warn({ topology }, `${what}, so they may conflict with the cluster's data. ${advice}`)
+    return this.#topologies.get(name, options)
   }
 
   /** The topologies that are open. */
@@ -310,7 +302,7 @@ export class TsunagiNode extends LocalNode {
    *
    * @throws OptionError when an option is invalid, or the store is already open with different options
    * @throws TsunagiError `ERR_UNSUPPORTED` for an option that its engine does not support, `ERR_NAME_TAKEN`,
-   *   `ERR_CLOSED`
+   *   `ERR_CLOSED`; StoreError `ERR_STORE_DISK` if its directory cannot be used
    */
   store(options?: StoreOptions): Store
   // The public signature has no string, because any wider type would break wrappers and fakes of this method.
@@ -319,9 +311,7 @@ export class TsunagiNode extends LocalNode {
       throw new OptionError('options', ignored, '', 'store() takes one argument: use store({ name, ...options })')
     }
     const options = typeof given === 'string' ? { name: given } : given
-    const store = this.#stores.get(options)
-    if (options) this.#checkStore?.(store, options)
-    return store
+    return this.#stores.get(options)
   }
 
   /**
@@ -452,7 +442,10 @@ export class TsunagiNode extends LocalNode {
 
   override close(): Promise<void> {
     this.withdraw()
-    this.#closing ??= super.close().then(() => this.#stores.close())
+    this.#closing ??= super.close().then(() => {
+      this.#stores.close()
+      foundingOf(this).close()
+    })
     return this.#closing
   }
 

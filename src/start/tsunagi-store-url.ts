@@ -5,7 +5,13 @@ import { errorMessage, OptionError } from '../base/errors.ts'
 import { redactUrlsIn } from '../base/redact.ts'
 import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from '../store/store-defaults.ts'
 
-type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
+/** What the `stores` option or `TSUNAGI_STORE` asks for. */
+export interface StoreSetting extends StoreDefaults {
+  /** Set by `memory:`, which turns off the default directory. */
+  readonly inMemory?: boolean
+}
+
+type ReadUrl = (url: string) => Promise<StoreSetting> | StoreSetting
 
 /** By URL scheme. Engines are loaded on use. */
 const READERS: ReadonlyMap<string, ReadUrl> = new Map<string, ReadUrl>([
@@ -15,6 +21,7 @@ const READERS: ReadonlyMap<string, ReadUrl> = new Map<string, ReadUrl>([
   ['redis', readRedisUrl],
   ['rediss', readRedisUrl],
   ['file', readFileUrl],
+  ['memory', readMemoryUrl],
 ])
 
 const NATS_ADVICE =
@@ -28,7 +35,7 @@ export function checkStoreUrl(url: string, option: string): void {
   if (scheme === 'nats') throw new OptionError(option, undefined, '', `${option}: ${NATS_ADVICE}`)
 
   // Without a known scheme, the position of a password is unknown, so do not show the value.
-  const expected = 'a URL that starts with postgres://, redis:// or file:'
+  const expected = 'a URL that starts with postgres://, redis:// or file:, or `memory:`'
   throw new OptionError(option, undefined, '', `${option}: expected ${expected}`)
 }
 
@@ -38,7 +45,7 @@ export function checkStoreUrl(url: string, option: string): void {
  * @param option the name of the option or variable, for error messages
  * @throws OptionError
  */
-export async function readStoreUrl(url: string, option: string): Promise<StoreDefaults> {
+export async function readStoreUrl(url: string, option: string): Promise<StoreSetting> {
   checkStoreUrl(url, option)
   try {
     return await (READERS.get(urlScheme(url)) as ReadUrl)(url)
@@ -49,16 +56,18 @@ export async function readStoreUrl(url: string, option: string): Promise<StoreDe
 }
 
 /**
- * Resolves the `stores` option. `TSUNAGI_STORE` applies unless it names an engine or a directory.
+ * Resolves the `stores` option. `TSUNAGI_STORE` applies unless it names an engine, a directory or `memory:`.
  *
  * @throws OptionError
  */
-export async function resolveStoreDefaults(given: StoreDefaults | string = {}): Promise<StoreDefaults> {
-  const own = typeof given === 'string' ? await readStoreUrl(given, 'stores') : checkStoreDefaults(given)
-  if (own.engine !== undefined || own.directory !== undefined) return own
+export async function resolveStoreDefaults(given: StoreDefaults | string = {}): Promise<StoreSetting> {
+  const own: StoreSetting = typeof given === 'string' ? await readStoreUrl(given, 'stores') : checkStoreDefaults(given)
+  if (own.engine !== undefined || own.directory !== undefined || own.inMemory) return own
 
   const url = process.env.TSUNAGI_STORE?.trim()
-  return url ? inheritDefaults(own, await readStoreUrl(url, 'TSUNAGI_STORE')) : own
+  if (!url) return own
+  const setting = await readStoreUrl(url, 'TSUNAGI_STORE')
+  return setting.inMemory ? { ...own, ...setting } : inheritDefaults(own, setting)
 }
 
 function urlScheme(url: string): string {
@@ -80,4 +89,9 @@ function readFileUrl(url: string): StoreDefaults {
   const path = url.startsWith('file://') ? fileURLToPath(url) : url.slice('file:'.length)
   if (path === '') throw new Error('expected a directory, as in file:./data')
   return { directory: resolve(path) }
+}
+
+function readMemoryUrl(url: string): StoreSetting {
+  if (url !== 'memory:') throw new Error('expected nothing after memory:')
+  return { inMemory: true }
 }

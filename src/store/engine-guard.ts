@@ -1,9 +1,11 @@
 import { every, type Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
+import { wallClock } from '../base/timers.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
+import type { ReadinessSource } from '../node/readiness.ts'
 import type { EngineStatus, StoreEngine } from './engine/engine.ts'
 import {
   ANNOUNCEMENT,
@@ -11,6 +13,7 @@ import {
   describeMismatch,
   EMBEDDED_IDENTITY,
   type EngineIdentity,
+  isMismatch,
   packIdentity,
   STORE_TAG,
   unpackIdentity,
@@ -184,5 +187,53 @@ export class EngineGuard {
       const store = this.#store
       this.#host.logger.error({ store, node }, `store ${store}: ${node} cannot share this store: ${reason}`)
     }
+  }
+}
+
+/**
+ * Keeps this node unready while a peer keeps the store somewhere else and was ready first, so that a rollout with the
+ * wrong setting stops. A peer whose store has never been ready has no data, and holds up no other node. Returns a
+ * function that ends the check.
+ */
+export function yieldToEarlierEngines(
+  host: LocalNode,
+  store: string,
+  engine: StoreEngine,
+  guard: EngineGuard | undefined,
+): () => void {
+  const { groups, readiness } = internalsOf(host)
+  let readyAt = Number.POSITIVE_INFINITY
+  const isEarlier = (node: string): boolean => {
+    const time = groups.storeReadyTime(node, store)
+    return time !== undefined && (time === readyAt ? node < host.name : time < readyAt)
+  }
+
+  const source: ReadinessSource = {
+    description: `store ${store}`,
+    needsQuorum: false,
+    hasCaughtUp: true,
+    get problem() {
+      const { excluded = [] } = guard ?? engine.status()
+      const earlier = excluded.find(({ node, reason }) => isMismatch(reason) && isEarlier(node))
+      return earlier && `${earlier.node} opened it first, and cannot share it: ${earlier.reason}`
+    },
+  }
+  readiness.add(source)
+
+  const declare = (): void => {
+    if (!readiness.has(source)) return
+    const timesOf = (nodes: readonly string[]): number[] =>
+      nodes.flatMap((it) => groups.storeReadyTime(it, store) ?? [])
+    // A clock that is behind must not make this node look earlier than a peer that it already knows to be ready.
+    const now = Math.max(wallClock(), ...timesOf(host.nodes()).map((time) => time + 1))
+    // A node that joins a store takes over its age, or the right nodes would yield to a wrong one as they restart.
+    readyAt = Math.min(now, ...timesOf(engine.status().nodes))
+    groups.setStoreReadyTime(store, readyAt)
+  }
+  engine.ready({ timeout: Number.POSITIVE_INFINITY }).then(declare, () => {})
+
+  return () => {
+    readiness.delete(source)
+    groups.setStoreReadyTime(store, undefined)
   }
 }

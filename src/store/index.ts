@@ -2,7 +2,6 @@
 export { mesh } from '../engines/embedded/embedded-engine.ts'
 export type {
   Change,
-  Conflict,
   Counter,
   Durability,
   EngineFactory,

@@ -96,16 +96,17 @@ export function reportLostRoles(node: LocalNode, store: string, isOutageLogged: 
 
 /**
  * Reports a store whose data exists only in this node's memory, until the returned function is called. Stores with `lag`
- * or a size limit are exempt, because they hold data that the application can afford to lose.
+ * or a size limit are exempt, because they hold data that the application can afford to lose. So is a guest, whose
+ * copy never counts toward a write.
  */
 export function watchSingleCopy(
   { clock, conditions, name: node }: LocalNode,
   { engine, engineOptions, name }: ResolvedStoreOptions,
   readStatus: () => EngineStatus,
 ): () => void {
-  const { directory, lag, maxBytes, maxEntries } = engineOptions
+  const { directory, isGuest, lag, maxBytes, maxEntries } = engineOptions
   const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined || isBookkeeping(name)
-  if (engine.name !== 'mesh' || directory !== undefined || isDisposable) return () => {}
+  if (engine.name !== 'mesh' || directory !== undefined || isGuest || isDisposable) return () => {}
 
   const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, healthCheckClock(clock), () => {
     const { nodes, size } = readStatus()

@@ -20,6 +20,8 @@ export interface StoreDefaults {
 
 const RULES = { engine: [engine<EngineFactory>], directory: [string], members: [nodeNames] } as const
 
+const PLACEMENT_OPTIONS = ['engine', 'directory', 'members', 'loader', 'maxEntries', 'maxBytes'] as const
+
 /** Most file systems limit a name to 255 bytes. */
 const MAX_FOLDER_NAME_LENGTH = 200
 const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/
@@ -59,6 +61,30 @@ export function applyDefaults(given: StoreOptions, defaults: StoreDefaults): Sto
 
   const directory = defaults.directory && join(defaults.directory, storeFolderName(storeName(own)))
   return inheritDefaults(own, { ...defaults, ...withoutUndefined({ directory }) })
+}
+
+/**
+ * The names of a store's own options that decide where it is kept. An adapter may have applied the defaults itself, so
+ * an option that repeats them does not count.
+ */
+export function placementOptions(own: StoreOptions, defaults: StoreDefaults): string[] {
+  const inherited = applyDefaults({ name: storeName(own) }, defaults)
+  return PLACEMENT_OPTIONS.filter((option) => {
+    const value = own[option] ?? undefined
+    return value !== undefined && (option === 'engine' || value !== inherited[option])
+  })
+}
+
+/** Where a node's defaults would put a store that sets the given {@link placementOptions}, whatever their values. */
+export function assumePlacement(
+  name: string,
+  options: readonly string[],
+  defaults: StoreDefaults,
+): Pick<StoreOptions, 'engine' | 'directory'> {
+  const own = Object.fromEntries(PLACEMENT_OPTIONS.filter((it) => options.includes(it)).map((it) => [it, true]))
+  const inheritsEngine = !own.engine && defaults.engine !== undefined && supportsPlacement(defaults.engine, own)
+  const directory = own.directory ? undefined : defaults.directory && join(defaults.directory, storeFolderName(name))
+  return withoutUndefined({ engine: inheritsEngine ? defaults.engine : undefined, directory })
 }
 
 /**

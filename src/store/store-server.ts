@@ -286,6 +286,7 @@ export class StoreServer {
       if (this.#watches.size >= MAX_WATCHES) {
         throw new TsunagiError('ERR_LIMIT', `the limit of ${MAX_WATCHES} watches has been reached`)
       }
+      if (this.#core.failure !== undefined) throw this.#core.failure
       const isPrefix = isTuple(what) && what.length === 2 && what[0] === atom('prefix')
       const prefix = isPrefix ? (what[1] as string) : ''
       const isKey = what !== undefined && !isPrefix

@@ -17,7 +17,9 @@ it('derives a distinct, valid key from any input', async () => {
 
 it('hashes exactly the keys that are too long for their namespace', async () => {
   await using cluster = await Cluster.create()
-  const values = (await cluster.start('a')).store().namespace('é')
+  const store = (await cluster.start('a')).store()
+  await store.ready()
+  const values = store.namespace('é')
   const longest = 'x'.repeat(4093)
   expect(storeKey(longest, 'é')).toBe(longest)
   expect(values.has(longest)).toBe(false)

@@ -194,7 +194,7 @@ it('writes again as soon as there is a loader', async () => {
   await using cluster = await Cluster.create()
   const [a, b] = [await cluster.start('a'), await cluster.start('b')]
   await a.connect(b.name)
-  const options = { loader: b.name }
+  const options = { loader: b.name, consistent: false }
   const errors: unknown[] = []
   const keyv = new Keyv({ store: new KeyvTsunagi(a, options) })
   keyv.on('error', (error: unknown) => errors.push(error))

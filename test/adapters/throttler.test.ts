@@ -18,6 +18,7 @@ it('counts across nodes, and writes nothing for a blocked client', async () => {
   ])
   const blocked = { totalHits: 3, timeToExpire: 3600, isBlocked: true, timeToBlockExpire: 3600 }
   expect(await hit(here)).toEqual(blocked)
+  await scene.b.store({ name: 'throttler' }).catchUp()
   const { sequence } = scene.a.store({ name: 'throttler' }).status
   expect([await hit(here), await hit(there)]).toEqual([blocked, blocked])
   expect(scene.a.store({ name: 'throttler' }).status.sequence).toBe(sequence)

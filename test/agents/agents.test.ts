@@ -49,12 +49,14 @@ describeTools('a tracing agent', ['psql', 'redis-server'], () => {
     async function observe(engine: 'mesh' | 'postgres' | 'redis', ...args: string[]) {
       // The store's password must not leak either.
       const redisLogin = redis.url.replace('//', `//shop:${SECRET}@`)
+      using state = new Folder()
       const env = {
         ERL_EPMD_PORT: String(await freePort()),
         POSTGRES_URL: postgres.url,
         REDIS_URL: redis.url,
         SECRET,
         TSUNAGI_STORE: { mesh: '', postgres: postgres.url, redis: redisLogin }[engine],
+        XDG_STATE_HOME: state.path,
       }
       const options = { cwd: project.path, env, maxBuffer: 2 ** 26, timeout: 150_000 }
       const { stdout } = await run(process.execPath, ['app.mjs', ...args], options)

@@ -8,7 +8,6 @@ import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { QueueNodes } from '../adapters/bullmq/queue-nodes.ts'
-import { heal, keyValues, write } from '../store/services/service-partition.ts'
 import { Authority } from '../support/certificates.ts'
 import { Cluster } from '../support/cluster.ts'
 import { ContextProbe } from '../support/context-probe.ts'
@@ -73,24 +72,6 @@ describe('the async context of background work', () => {
       await probe.as('dialer', () => a.connect(b.name))
       await probe.verify()
     })
-  })
-
-  it("is empty in a service's merge", async () => {
-    using probe = new ContextProbe()
-    await using cluster = await Cluster.create()
-    const merge = probe.none('merge')
-    await probe.as('owner', async () => {
-      const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-      for (const node of [a, b]) {
-        node.store({ loader: [a.name, b.name] }).service(
-          'data',
-          keyValues(() => ({ merge })),
-        )
-        await write(node, { owner: node.name })
-      }
-      await heal(a, b)
-    })
-    await probe.verify()
   })
 
   it("is empty in an observatory's tail", async () => {

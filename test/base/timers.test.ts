@@ -68,7 +68,8 @@ describe.each(['before', 'after'])('fake timers that are installed %s the import
 describe('the source', () => {
   // Biome rejects the global timer functions; this covers the other ways to reach a fake.
   const FAKEABLE = /node:timers|process\.(nextTick|hrtime)|\bperformance\.now|AbortSignal\.timeout/
-  const APPLICATION_DATE = /\bDate\.now\b|new Date\(\)/
+  // Error messages may suggest `Date.now()`, so a match must be outside quotes.
+  const APPLICATION_DATE = /^(?:[^']|'[^']*')*(?:\bDate\.now\b|new Date\(\))/
 
   /** The lines of code that match, outside the layers that run in their own process. */
   function linesWith(pattern: RegExp, exempt?: RegExp): string[] {

@@ -29,6 +29,6 @@ describeTools('examples/store-shells', ['tmux'], () => {
     await enter(2, "await store.get('hello', () => 'world')", /^'world'$/m)
     await enter(3, "await store.get('hello', () => 'another')", /^'world'$/m)
     await enter(3, "await store.call('sum', [1, 4], () => (a, b) => a + b)", /^5$/m)
-    await enter(1, "await store.call('sum', [31, 82], () => () => 0)", /^113$/m)
+    await enter(1, "await store.run('sum', [31, 82])", /^113$/m)
   })
 })

@@ -53,7 +53,15 @@ it('distributed functions', async () => {
   // Clustorage.call(:sum, [1, 4], fn -> quote do fn(a, b) -> a + b end end end)
   expect(await app3.call('sum', [1, 4], () => (a: number, b: number) => a + b)).toBe(5)
   // `:"Elixir.Clustorage:sum".call([31, 82])`
-  for (const store of [app1, app2]) expect(await store.call('sum', [31, 82], () => expect.unreachable())).toBe(113)
+  for (const store of [app1, app2]) {
+    await store.catchUp()
+    expect(await store.run('sum', [31, 82])).toBe(113)
+    expect(await store.call('sum', [31, 82], () => (a: number, b: number) => a + b)).toBe(113)
+  }
+
+  // As in Clustorage, the first definition stays. Unlike there, `call` runs the function that the caller wrote.
+  expect(await app2.call('sum', [31, 82], () => (a: number, b: number) => a - b)).toBe(-51)
+  for (const store of stores) expect(await store.run('sum', [31, 82])).toBe(113)
 })
 
 it('a node that joins later gets the existing values', async () => {

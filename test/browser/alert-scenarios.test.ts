@@ -78,7 +78,7 @@ describeTools('the first line of the dashboard and of tsunagi status names the r
     ['a process keeps crashing', 'crashes', /bank on b keeps crashing: "no database", \d+ crashes in \d+ s/],
     ['a mailbox grows', 'mailbox', /orders on b: 5,\d\d\d unread messages, growing/],
     ['an event loop is slow', 'slow', /the event loop of b is slow: blocked \d+% of the time/],
-    ['a store has no majority', 'majority', /store rates is not accepting writes: .*1 of 3 members are connected/],
+    ['a store has no majority', 'majority', /store rates is not accepting writes: .*no quorum without m1@.*m2@/],
   ])('%s', async (_title, trouble, text) => {
     await scenario.start(b, { connectTo: a, trouble })
     await scenario.expectStatus(text, a)

@@ -1,8 +1,10 @@
 /** @module-tag long */
-import { readFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import * as client from '@kubernetes/client-node'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
@@ -65,6 +67,17 @@ describe('examples/deploy', () => {
     const [{ name, containerPort }] = container.ports
     expect(program).toContain(`listen(${containerPort})`)
     expect([container.readinessProbe.httpGet.port, ingress[1].ports[0].port]).toEqual([name, name])
+  })
+
+  it('all examples keep the default directory on a volume', () => {
+    for (const { spec } of [manifest('Deployment'), statefulSet]) {
+      const [{ env, volumeMounts }] = spec.template.spec.containers
+      const [volume] = spec.template.spec.volumes ?? spec.volumeClaimTemplates.map((it: Document) => it.metadata)
+      expect(env).toContainEqual({ name: 'XDG_STATE_HOME', value: '/data' })
+      expect(volumeMounts).toEqual([{ name: volume.name, mountPath: '/data' }])
+    }
+    expect([compose.environment.XDG_STATE_HOME, compose.volumes]).toEqual(['/data', ['data:/data']])
+    expect(fly).toMatch(/^XDG_STATE_HOME = "\/data"$[\s\S]*^destination = "\/data"$/m)
   })
 
   it('kubernetes.yaml: matches the schema of the API', () => {
@@ -175,6 +188,11 @@ describe('examples/deploy', () => {
 
   function within(networks: Networks, side: 'left' | 'right', words: readonly string[], env: Document = {}): OsProcess {
     const [command, ...args] = [...networks.inside(side), ...words] as [string, ...string[]]
-    return new OsProcess(command, args, { cwd: folder, env: { PATH: process.env.PATH ?? '', ...env } })
+    const volume = mkdtempSync(join(tmpdir(), 'tsunagi-volume-'))
+    onTestFinished(() => rmSync(volume, { recursive: true, force: true }))
+    return new OsProcess(command, args, {
+      cwd: folder,
+      env: { PATH: process.env.PATH ?? '', ...env, XDG_STATE_HOME: volume },
+    })
   }
 })

@@ -6,7 +6,7 @@ import { freePort } from '../support/otp.ts'
 
 /** Every command with its options, and what its first line looks like. */
 const rows: readonly (readonly [command: string, output: RegExp])[] = [
-  ['--version', /^\d+\.\d+\.\d+$/],
+  ['--version', /^\d+\.\d+\.\d+(-dev)?$/],
   ['names 127.0.0.1 --port PORT --timeout 20000', /\ba\b/],
   ['names --json', /"a"/],
   ['ping NODE --json ALL', /"node":"a@127\.0\.0\.1"/],

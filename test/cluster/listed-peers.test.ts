@@ -11,7 +11,7 @@ vi.mock('../../src/erlang/peers/own-address.ts', async (original) => ({
   async resolveAddresses([peer]: [string]) {
     if (peer === 'slow-dns') await new Promise(() => {})
     const errors = peer === 'broken-dns' ? [new Error('broken DNS')] : []
-    return { addresses: errors.length > 0 || peer === 'absent' ? [] : [peer], hasOwnName: false, errors }
+    return { addresses: errors.length > 0 || peer === 'absent' ? [] : peer.split('+'), hasOwnName: false, errors }
   },
 }))
 vi.mock('../../src/cluster/strategies/epmd.ts', async (original) => ({
@@ -19,26 +19,32 @@ vi.mock('../../src/cluster/strategies/epmd.ts', async (original) => ({
   EpmdHosts: class {
     async query(_context: unknown, [{ host }]: [{ host: string }]) {
       if (host === 'slow-epmd') await new Promise(() => {})
-      if (host === 'broken-epmd') return { nodes: [], errors: [new Error('broken EPMD')], whole: false }
+      if (host === 'broken-epmd' || host === '::1')
+        return { nodes: [], errors: [new Error('broken EPMD')], whole: false }
       return { nodes: [{ name: `${host}@127.0.0.1` }], errors: [], whole: true }
     }
   },
 }))
 
 async function discover(...peers: string[]) {
-  const [clock, found, reportSelf] = [new FakeClock(), vi.fn(), vi.fn()]
+  const [clock, found, reportSelf, reportHosts] = [new FakeClock(), vi.fn(), vi.fn(), vi.fn()]
   const context = {
     clock,
     signal: new AbortController().signal,
     self: { full: 'self@127.0.0.1', host: '127.0.0.1' },
     progress: { timeoutMs: 1000, found },
-    bootstrap: { reportSelf },
+    bootstrap: { reportSelf, reportHosts },
   }
   const answer = new ListedPeers(peers, () => true).discover(context as unknown as StrategyContext)
   answer.catch(() => {})
   await turn()
   clock.advance(1000)
-  return { ...(await answer), early: found.mock.calls.flat(2), selfReports: reportSelf.mock.calls.flat() }
+  return {
+    ...(await answer),
+    early: found.mock.calls.flat(2),
+    selfReports: reportSelf.mock.calls.flat(),
+    hosts: reportHosts.mock.lastCall?.[0],
+  }
 }
 
 const HEALTHY = { name: 'healthy@127.0.0.1' }
@@ -75,4 +81,14 @@ it.each([
   [['self', 'slow-epmd'], 'did not reply in time'],
 ])('a search of %j fails, because it shows nothing about other nodes', async (peers, message) => {
   await expect(discover(...peers)).rejects.toThrow(message)
+})
+
+it('a name is partial while one of its machines has no node, but not if only one address family answers', async () => {
+  const { hosts } = await discover('a+b', 'a+broken-epmd', '127.0.0.1+::1', 'absent')
+  expect(hosts).toEqual([
+    { host: 'a+b', nodes: ['a@127.0.0.1', 'b@127.0.0.1'], isPartial: false },
+    { host: 'a+broken-epmd', nodes: ['a@127.0.0.1'], isPartial: true },
+    { host: '127.0.0.1+::1', nodes: ['127.0.0.1@127.0.0.1'], isPartial: false },
+    { host: 'absent', nodes: [], isPartial: false },
+  ])
 })

@@ -53,8 +53,9 @@ it('a peer is dialed while another name is pending, and the partial answer is a 
 
 it('a new store waits for a name that takes two seconds and has the only copy', async () => {
   await using cluster = await Cluster.create()
-  const old = await startPassive(cluster)
+  const old = await cluster.start('old', listing('127.0.0.1'))
   await old.store().put('pump', 'on')
+  old.topology('cluster:home').pause()
   delays.set('slow.local', () => sleep(2000))
   const nearby = await startPassive(cluster, 'nearby')
   const node = await cluster.start('new', { ...listing('gone.local', 'slow.local'), connectTo: nearby.name })

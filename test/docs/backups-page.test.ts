@@ -5,6 +5,7 @@ import { mkdirSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { Store } from '../../src/store/index.ts'
+import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { blocksOf } from './pages.ts'
@@ -25,25 +26,26 @@ async function backUp(directory: string, archive: string): Promise<void> {
 
 describe('the backup procedure of docs/operate/backups.md', () => {
   it.each([
-    { title: 'without members', options: {}, backedUp: ['a'] },
-    { title: 'with members', options: { members: names.map((name) => `${name}@127.0.0.1`) }, backedUp: names },
-  ])('restores every write that was acknowledged before a live backup, $title', async ({ options, backedUp }) => {
+    { title: 'without members', options: {} },
+    { title: 'with members', options: { members: names.map((name) => `${name}@127.0.0.1`) } },
+  ])('restores every write that was acknowledged before a live backup, $title', async ({ options }) => {
     using folder = new Folder()
-    const archive = (name: string) => join(folder.path, `${name}.tgz`)
-    const openStores = async (cluster: Cluster, root: string) => {
+    const archive = join(folder.path, 'backup.tgz')
+    const openStores = async (cluster: Cluster, root: string, nodes: string[]) => {
       const stores: Store[] = []
-      for (const name of names) {
+      for (const name of nodes) {
         const node = await cluster.join(name)
         stores.push(node.store({ ...options, directory: join(folder.path, root, name), sync: false }))
       }
-      await Promise.all(stores.map((store) => store.ready(WAIT)))
       return stores
     }
 
     let acknowledged = 0
     {
       await using cluster = await Cluster.create()
-      const [store] = await openStores(cluster, 'live')
+      const stores = await openStores(cluster, 'live', names)
+      await Promise.all(stores.map((store) => store.ready(WAIT)))
+      const [store] = stores
       const directory = (name: string) => join(folder.path, 'live', name)
       let written = 0
       const write = async (padding: number) => {
@@ -56,21 +58,26 @@ describe('the backup procedure of docs/operate/backups.md', () => {
       while (!readdirSync(directory('a')).some((file) => file.endsWith('.table'))) await write(4_000_000)
       acknowledged = written
       let isBackingUp = true
-      const backup = Promise.all(backedUp.map((name) => backUp(directory(name), archive(name)))).finally(() => {
+      const backup = backUp(directory('a'), archive).finally(() => {
         isBackingUp = false
       })
       while (isBackingUp) await write(100)
       await backup
     }
 
-    for (const name of backedUp) {
-      const directory = join(folder.path, 'restored', name)
-      mkdirSync(directory, { recursive: true })
-      execFileSync('tar', ['-xzf', archive(name), '-C', directory])
-    }
+    const directory = join(folder.path, 'restored', 'b')
+    mkdirSync(directory, { recursive: true })
+    execFileSync('tar', ['-xzf', archive, '-C', directory])
     await using cluster = await Cluster.create()
+    const stores = await openStores(cluster, 'restored', ['b'])
+    await expect.poll(() => stores[0]?.status.missing, WAIT).toContain('tsunagi store recover')
+    const { code, text } = await runCommand(['store', 'recover', 'b@127.0.0.1', '--yes'], cluster)
+    expect(code, text).toBe(0)
+    stores.push(...(await openStores(cluster, 'restored', ['a', 'c'])))
+
     const orders = Array.from({ length: acknowledged }, (_, n) => n)
-    for (const store of await openStores(cluster, 'restored')) {
+    for (const store of stores) {
+      await store.ready(WAIT)
       expect(orders.map((n) => store.peek(`order ${n}`))).toEqual(orders)
       await store.put('after', true, WAIT)
     }

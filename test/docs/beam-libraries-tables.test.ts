@@ -136,6 +136,14 @@ const expectations: [RegExp, Expectation][] = [
   [/^store\.get/, resultIs('world')],
   [/^store\.call/, resultIs(5)],
   [
+    /^store\.run/,
+    {
+      before: ({ node, from }) =>
+        node.store({ loader: node.name, functions: { from } }).call('sum', [1, 4], () => '(a, b) => a + b'),
+      ...resultIs(113),
+    },
+  ],
+  [
     /^store\.peek/,
     {
       before: ({ node, from }) => node.store({ loader: node.name, functions: { from } }).put('hello', 'world'),

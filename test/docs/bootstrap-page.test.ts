@@ -8,14 +8,14 @@ import { runBlock } from './run-block.ts'
 
 const EVENTUALLY = { timeout: 25_000 }
 
-it("the recipe for a strict store starts while Phoenix's name does not exist, and connects later", async () => {
+it("the recipe for Phoenix creates stores while Phoenix's name does not exist, and connects later", async () => {
   await using names = await NameServer.open({})
   await using cluster = await Cluster.create()
   vi.stubEnv('TSUNAGI_PEERS', '127.0.0.1')
   onTestFinished(() => void vi.unstubAllEnvs())
   const start = async (alive: string): Promise<TsunagiNode> => {
     let node: TsunagiNode | undefined
-    await runBlock('docs/operate/bootstrap.md', 'node.topology(', {
+    await runBlock('docs/operate/bootstrap.md', 'my-app.internal', {
       startNode: async ({ name: _, ...options }: StartOptions) => (node = await cluster.start(alive, options)),
       dns: (options: DnsOptions) => dns({ ...options, servers: [names.address] }),
     })
@@ -23,7 +23,7 @@ it("the recipe for a strict store starts while Phoenix's name does not exist, an
   }
 
   const first = await start('first')
-  await vi.waitFor(() => expect(first.topologies().at(-1)?.lastError?.message).toContain('NXDOMAIN'), EVENTUALLY)
+  await vi.waitFor(() => expect(first.topology('app').lastError?.message).toContain('NXDOMAIN'), EVENTUALLY)
   await first.store().put('cart', 'tea')
   await first.store({ name: 'later' }).put('cart', 'toast')
 

@@ -59,21 +59,19 @@ function written(pack: () => void): string[] {
 }
 
 function methodOf(type: string): string {
-  if (type.startsWith('[')) return 'list'
   if (type.endsWith('?')) return 'maybe'
+  if (type.startsWith('[')) return 'list'
   return PRIMITIVES.includes(type as 'u8') ? type : 'part'
 }
 
 it('docs/internals/formats.md has the fields of each message between stores', () => {
   const kinds = documented()
-  // Merge history is a message kind only in memory.
-  const wireKind = (kind: string): string => (kind === 'merge-history' ? 'merge-request' : kind)
-  expect([...kinds.keys()]).toEqual([...new Set(messages.map(([, , { kind }]) => wireKind(kind)))])
+  expect([...kinds.keys()]).toEqual([...new Set(messages.map(([, , { kind }]) => kind))])
   for (const [title, , message] of messages) {
     const types = written(() => packMessage(message)).map((type) =>
       type === 'epoch' ? 'integer' : type === 'view' ? 'bytes' : type,
     )
-    const expected = (kinds.get(wireKind(message.kind)) as string[]).map((type) => methodOf(type.replace(',', '')))
+    const expected = (kinds.get(message.kind) as string[]).map((type) => methodOf(type.replace(',', '')))
     // The last field of an append is present only if a flag is set.
     if (message.kind === 'append' && message.commitIfStored === undefined) expected.pop()
     expect(types, title).toEqual(expected)

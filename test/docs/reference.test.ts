@@ -136,7 +136,7 @@ describe('docs/guarantees/failure-modes.md', () => {
     ],
     'A node hangs': [
       'interop/failures',
-      'engines/embedded/replication/open/open-replica',
+      'engines/embedded/replication/voter-schedules',
       'fault/store-locks',
       'fault/store-computing',
     ],

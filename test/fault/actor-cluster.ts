@@ -113,12 +113,6 @@ export class ActorCluster implements AsyncDisposable {
 
     for (const [to, port] of [...this.#ports]) {
       for (const from of NODES.filter((name) => name !== to)) {
-        // On a busy machine, a stalled gate would be a partition, which the default store is not meant to survive.
-        if (this.#kind === 'default') {
-          this.#ports.set(`${from} ${to}`, port)
-          continue
-        }
-
         const gate = new Gate([from, to], port)
         this.#gates.push(gate)
         this.#ports.set(`${from} ${to}`, await gate.listen())
@@ -138,7 +132,8 @@ export class ActorCluster implements AsyncDisposable {
     const store = { heartbeat: Math.floor(this.#leaseMs / 5), lease: this.#leaseMs }
     const hosting = name === OBSERVER ? {} : { store, stores: this.#storeDefaults(name) }
     const setup = JSON.stringify({ options, caller, ids: IDS, pauseMs: PAUSE_MS, ...hosting })
-    this.#running.set(name, { process: startNodeProcess([FIXTURE, setup]), caller, read: 0 })
+    const env = { XDG_STATE_HOME: join(this.#directory, name) }
+    this.#running.set(name, { process: startNodeProcess([FIXTURE, setup], { env }), caller, read: 0 })
   }
 
   signal(name: string, signal: NodeJS.Signals): void {
@@ -224,7 +219,7 @@ export class ActorCluster implements AsyncDisposable {
   #storeDefaults(name: string): object | string {
     if (this.#kind === 'default') return {}
     if (this.#kind !== 'members') return this.#kind.urlAt(this.#ports.get(`${name} ${DATABASE}`) as number)
-    return { members: HOSTS.map((host) => `${host}@127.0.0.1`), directory: join(this.#directory, name) }
+    return { members: HOSTS.map((host) => `${host}@127.0.0.1`) }
   }
 
   /** They show whether a host is too starved of CPU to keep its lock. */

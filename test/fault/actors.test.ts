@@ -78,8 +78,8 @@ function onRedis(): void {
 }
 
 describe.concurrent('actors in real processes', { tags: ['long'], timeout: 120_000 + FAULTS * 30_000 }, () => {
-  it('survive kills, freezes and deploys on the default store', async ({ expect }) => {
-    expect(await injectFaults('default', [kill, freeze, deploy])).toMatchObject({ lost: 0, doubled: 0 })
+  it('survive kills, freezes, partitions and deploys on the default store', async ({ expect }) => {
+    expect(await injectFaults('default', ALL_FAULTS)).toMatchObject(FLAWLESS)
   })
 
   it('survive kills, freezes, partitions and deploys with members', async ({ expect }) => {

@@ -5,6 +5,8 @@ import { ready, type StoreNode, StoreNodes } from './store-nodes.ts'
 
 const [A, B] = [{ name: 'a@127.0.0.1' }, { name: 'b@127.0.0.1' }]
 const OPTIONS = { heartbeat: 200, lease: 2000 }
+/** A node that starts has no directory to tell it that the store exists. */
+const IN_MEMORY = { stores: 'memory:' }
 
 /** Serves the EPMD from this process, so that it keeps answering while a node is frozen. */
 async function startEpmd(): Promise<Cluster> {
@@ -27,7 +29,7 @@ it('a node that starts next to a busy one waits for it instead of starting empty
   await using nodes = await StoreNodes.start(
     [A, B],
     { ...OPTIONS, lease: 10_000 },
-    { epmd: { port: cluster.epmdPort } },
+    { ...IN_MEMORY, epmd: { port: cluster.epmdPort } },
   )
   const a = await leaveOneCopy(nodes)
 
@@ -40,25 +42,24 @@ it('a node that starts next to a busy one waits for it instead of starting empty
   expect(await b.run(({ store }) => store.get('cart'))).toBe(3)
 })
 
-it('a node that starts next to a frozen one can write before calls time out, but is not ready yet', async () => {
+it('a node that starts next to a frozen one rejects writes instead of founding a second store', async () => {
   await using cluster = await startEpmd()
-  await using nodes = await StoreNodes.start([A, B], OPTIONS, { epmd: { port: cluster.epmdPort } })
+  await using nodes = await StoreNodes.start([A, B], OPTIONS, { ...IN_MEMORY, epmd: { port: cluster.epmdPort } })
   const a = await leaveOneCopy(nodes)
 
   a.process.kill('SIGSTOP')
   const b = await nodes.start(B)
-  await b.run(async ({ store }) => void (await store.put('meanwhile', 1)))
-  expect(await b.run(({ node }) => node.unreadyReason())).toBe(
-    `store tsunagi_store is still catching up (waiting for ${A.name})`,
-  )
+  const write = b.run(({ store }) => store.put('meanwhile', 1, { timeout: 12_000 }))
+  await expect(write).rejects.toMatchObject({ code: 'ERR_NO_QUORUM', message: expect.stringContaining(A.name) })
+  expect(await b.run(({ node }) => node.unreadyReason())).toContain(A.name)
 
   a.process.kill('SIGCONT')
   await expect.poll(() => b.run(({ node }) => node.isReady()), { timeout: 30_000 }).toBe(true)
-  expect(await b.run(({ store }) => [store.peek('cart'), store.peek('meanwhile')])).toEqual([3, 1])
+  expect(await b.run(({ store }) => store.peek('cart'))).toBe(3)
 })
 
 it.each(['SIGKILL', 'close'])('a node finds a busy peer after the process with the EPMD exits (%s)', async (how) => {
-  await using nodes = await StoreNodes.start([B], { ...OPTIONS, lease: 10_000 }, { cluster: 'shop' })
+  await using nodes = await StoreNodes.start([B], { ...OPTIONS, lease: 10_000 }, { ...IN_MEMORY, cluster: 'shop' })
   const [epmdOwner] = nodes.all as [StoreNode]
   const a = await nodes.start(A)
   await a.run(ready, 1)

@@ -133,7 +133,8 @@ describe('a value computed once for several nodes', () => {
       return undefined
     }
     expect(await Promise.all([b, c].map((node) => node.run(next)))).toEqual([2, 2])
-    expect(await c.run(({ store }) => store.status.loader)).toBe(b.name)
+    // If only c has the last entry, it wins the election, and then hands over.
+    await expect.poll(() => c.run(({ store }) => store.status.loader), { timeout: 30_000 }).toBe(b.name)
     const all = [b, c].flatMap(({ process }) => process.output.filter((line) => line === 'computes rates'))
     expect(all).toHaveLength(2)
   })

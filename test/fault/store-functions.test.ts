@@ -26,12 +26,14 @@ describe('functions shared between nodes', () => {
   }, 120_000)
   afterAll(() => nodes[Symbol.asyncDispose]())
 
-  it('converge on one definition when all nodes define them concurrently, and run on the calling node', async () => {
+  it('converge on one definition when all nodes call them concurrently, while each call runs its own', async () => {
     const call = ({ store, node }: StoreScene) => store.call('who', ['x'], () => `(x) => x + ' as ${node.name} has it'`)
     const answers = await Promise.all(abc.map((node) => node.run(call)))
-    expect(new Set(answers).size).toBe(1)
-    const again = ({ store }: StoreScene) => store.run('who', ['x'])
-    expect(await Promise.all(abc.map((node) => node.run(again)))).toEqual(answers)
+    expect(answers).toEqual(names.map((name) => `x as ${name} has it`))
+    const stored = ({ store }: StoreScene) => store.run('who', ['x'])
+    const results = await Promise.all(abc.map((node) => node.run(stored)))
+    expect(new Set(results).size).toBe(1)
+    expect(answers).toContain(results[0])
   })
 
   it('can be replaced during calls: running calls finish on their original version, and no node reverts', async () => {
@@ -86,7 +88,7 @@ describe('functions shared between nodes', () => {
     const long = ({ store }: StoreScene, length: number) =>
       store.define('long', `() => ${JSON.stringify('x'.repeat(length))}.length`).then(({ size }) => size)
     expect(await b.run(long, 250_000)).toBeGreaterThan(250_000)
-    expect(await c.run(({ store }) => store.call('long', [], () => '() => 0'))).toBe(250_000)
+    expect(await c.run(({ store }) => store.run('long', []))).toBe(250_000)
     await expect(b.run(long, 300_000)).rejects.toMatchObject({
       code: 'ERR_FUNCTION_SOURCE',
       message: expect.stringContaining('262144'),

@@ -21,7 +21,7 @@ async function write({ store }: StoreScene): Promise<unknown[]> {
 
 it.each([
   ['with members', { members: names }],
-  ['without members', {}],
+  ['with automatic voters', {}],
 ])('writes issued while the loader is hung wait for the next loader, %s', async (_title, options) => {
   const functions = { from: names }
   await using nodes = await StoreNodes.start(

@@ -56,7 +56,7 @@ const holders = ({ store }: StoreScene): Record<string, string> =>
 
 describe.each([
   { title: 'with members', options: { members: names.slice(0, 3) } },
-  { title: 'without members', options: {} },
+  { title: 'with automatic voters', options: {} },
 ])('locks across nodes $title', ({ options }) => {
   it('lose none of a thousand increments, and have increasing fencing tokens', async () => {
     await using nodes = await StoreNodes.start(places, options)
@@ -104,32 +104,41 @@ describe.each([
 })
 
 const partition = (): void => {
-  it('leaves the roles with the majority, and fencing tokens increase when it heals', async () => {
-    using networks = Networks.open(2)
-    const places = [
-      { name: `a@${networks.address('left')}`, within: networks.inside('left') },
-      { name: `b@${networks.address('right', 0)}`, within: networks.inside('right') },
-      { name: `c@${networks.address('right', 1)}`, within: networks.inside('right') },
-    ]
-    const members = places.map(({ name }) => name)
-    const timing = { heartbeat: 300, lease: 2000 }
-    await using nodes = await StoreNodes.start(places, { ...timing, members, loader: members }, { netTickTime: 4000 })
-    const [a, b, c] = nodes.all as [StoreNode, StoreNode, StoreNode]
-    const first = await a.run(hold)
-    await b.run(queueUp)
-    await b.run(queued, 2, 1)
-    networks.cut()
-    await a.process.waitForOutput(/^lost ERR_LOCK_LOST$/, { timeout: 60_000 })
-    const second = await b.run(locked)
-    expect(second).toBeGreaterThan(first)
-    const inMinority = a.run(({ store }) => store.lock('y', () => 1, { timeout: 500 }))
-    await expect(inMinority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
-    networks.heal()
-    const late = a.run(({ kept, store }) => store.put('late', 1, { fence: kept.fence, timeout: 60_000 }))
-    await expect(late).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
-    expect(await a.run(({ store }) => store.lock('x', ({ fence }) => fence))).toBeGreaterThan(second)
-    expect(await c.run(holders)).toMatchObject({ leader: b.name, singleton: b.name })
-  }, 120_000)
+  it.each([
+    ['automatic voters', false],
+    ['members', true],
+  ])(
+    'leaves the roles with the majority, and fencing tokens increase when it heals, with %s',
+    async (_title, hasMembers) => {
+      using networks = Networks.open(2)
+      const places = [
+        { name: `a@${networks.address('left')}`, within: networks.inside('left') },
+        { name: `b@${networks.address('right', 0)}`, within: networks.inside('right') },
+        { name: `c@${networks.address('right', 1)}`, within: networks.inside('right') },
+      ]
+      const members = places.map(({ name }) => name)
+      const options = { heartbeat: 300, lease: 2000, loader: members, ...(hasMembers && { members }) }
+      await using nodes = await StoreNodes.start(places, options, { netTickTime: 4000 })
+      const [a, b, c] = nodes.all as [StoreNode, StoreNode, StoreNode]
+      const first = await a.run(hold)
+      await b.run(queueUp)
+      await b.run(queued, 2, 1)
+      networks.cut()
+      await a.process.waitForOutput(/^lost ERR_LOCK_LOST$/, { timeout: 60_000 })
+      const second = await b.run(locked)
+      expect(second).toBeGreaterThan(first)
+      const inMinority = a.run(({ store }) => store.lock('y', () => 1, { timeout: 500 }))
+      await expect(inMinority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
+      networks.heal()
+      // Until the node has reconnected, it rejects every write for lack of a quorum.
+      await expect.poll(() => a.run(({ store }) => store.status.loader ?? null), { timeout: 60_000 }).not.toBeNull()
+      const late = a.run(({ kept, store }) => store.put('late', 1, { fence: kept.fence, timeout: 60_000 }))
+      await expect(late).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
+      expect(await a.run(({ store }) => store.lock('x', ({ fence }) => fence))).toBeGreaterThan(second)
+      expect(await c.run(holders)).toMatchObject({ leader: b.name, singleton: b.name })
+    },
+    120_000,
+  )
 }
 
 const missing = missingForNetworks()

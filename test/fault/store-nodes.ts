@@ -69,6 +69,8 @@ export class StoreNodes implements AsyncDisposable {
   readonly #names: readonly string[]
   readonly #nodeOptions: StartOptions
   readonly #storeOptions: StoreOptions
+  /** A group may outlive a test, and a node that restarts must find its directory. */
+  readonly #env = { XDG_STATE_HOME: process.env.XDG_STATE_HOME as string }
   readonly #nodes = new Map<string, StoreNode>()
 
   private constructor(names: readonly string[], nodeOptions: StartOptions, storeOptions: StoreOptions) {
@@ -107,7 +109,7 @@ export class StoreNodes implements AsyncDisposable {
   async start({ name, within = [] }: Place, storeOptions: StoreOptions = {}): Promise<StoreNode> {
     const options = { name, ...this.#nodeOptions, connectTo: this.#names.filter((other) => other !== name) }
     const args = [fixture, JSON.stringify(options), JSON.stringify({ ...this.#storeOptions, ...storeOptions })]
-    const node = new StoreNode(name, startNodeProcess(args, { within }))
+    const node = new StoreNode(name, startNodeProcess(args, { within, env: this.#env }))
     this.#nodes.set(name, node)
     await node.process.waitForOutput(/^started$/, { timeout: TIMEOUT_MS })
     return node

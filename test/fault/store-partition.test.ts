@@ -3,31 +3,31 @@ import { describe, expect, it } from 'vitest'
 import type { Version } from '../../src/store/index.ts'
 import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { ready, type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
+import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
 
 const timing = { heartbeat: 300, lease: 2000 }
 
-/** Two nodes on the right side and one on the left. The left node is the first loader. */
-async function open(networks: Networks, options: (names: readonly string[]) => object) {
+/** Two nodes on the right side and one on the left. The left node is the first loader, and is the one that is cut off. */
+async function open(networks: Networks, hasMembers: boolean) {
   const places = [
     { name: `a@${networks.address('left')}`, within: networks.inside('left') },
     { name: `b@${networks.address('right', 0)}`, within: networks.inside('right') },
     { name: `c@${networks.address('right', 1)}`, within: networks.inside('right') },
   ]
   const names = places.map(({ name }) => name)
-  const nodes = await StoreNodes.start(places, { ...timing, ...options(names) }, { netTickTime: 4000 })
+  const options = { ...timing, loader: names, ...(hasMembers && { members: names }) }
+  const nodes = await StoreNodes.start(places, options, { netTickTime: 4000 })
   return { nodes, abc: nodes.all as readonly [StoreNode, StoreNode, StoreNode] }
 }
 
 /** Writes private keys and one shared key until told to stop, and records the acknowledged writes. */
 function write({ store, node, kept }: StoreScene): void {
-  Object.assign(kept, { acknowledged: {}, count: 0, codes: [], back: [], conflicts: [], stopped: false })
+  Object.assign(kept, { acknowledged: {}, count: 0, codes: [], back: [], stopped: false })
   const last = { told: undefined as Version | undefined, read: undefined as Version | undefined }
   const rises = (way: 'told' | 'read', version: Version | undefined): void => {
     if (version === undefined || (last[way]?.compare(version) ?? -1) > 0) kept.back.push(`${way} ${version}`)
     last[way] = version
   }
-  store.on('conflict', ({ key, discarded }) => kept.conflicts.push([key, discarded?.value]))
   store.on('change', ({ key, version }) => {
     if (key !== 'shared') return
     rises('told', version)
@@ -82,81 +82,53 @@ async function has({ store }: StoreScene, key: string): Promise<void> {
 }
 
 const partition = (): void => {
-  it('leaves the majority writable and the minority readable, and loses no acknowledged write', async () => {
-    using networks = Networks.open(2)
-    // The first loader is the one that is cut off.
-    const { nodes, abc } = await open(networks, (members) => ({ members, loader: members }))
-    await using _nodes = nodes
-    const [a, b, c] = abc
-    expect(await a.run(({ store }) => store.status.loader)).toBe(a.name)
-    await Promise.all(abc.map((node) => node.run(write)))
-    await Promise.all(abc.map((node) => node.run(written, 100)))
-    networks.cut()
-    // Only a new loader can acknowledge these writes.
-    await Promise.all([b, c].map((node) => node.run(written, 200)))
-    const minority = a.run(({ store }) => store.put('minority', 1, { timeout: 30_000 }))
-    await expect(minority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
-    expect(await a.run(({ store }) => [store.has('shared'), store.peek('minority') ?? 'none'])).toEqual([true, 'none'])
-    const seen = await a.run(({ store }) => store.get('shared'))
-    expect(seen).toMatch(/^[abc]@/)
-    networks.heal()
-    await Promise.all(abc.map((node) => node.run(written, 100)))
-    const told = await Promise.all(abc.map((node) => node.run(stop)))
-    await a.run(({ store }) => store.put('last', 1, { timeout: 60_000, durability: 'all' }))
-    await Promise.all(abc.map((node) => node.run(has, 'last')))
-    const [first, ...others] = await Promise.all(abc.map((node) => node.run(contents)))
-    for (const other of others) expect(other).toEqual(first)
-    const there = new Map(first?.map(([key, value]) => [key, value]))
-    for (const { acknowledged, back } of told) {
-      expect(back).toEqual([])
-      for (const [key, value] of Object.entries(acknowledged)) {
-        // The shared key holds the last value that one of the nodes wrote.
-        if (key.startsWith('shared')) expect(there.has(key)).toBe(true)
-        else expect(there.get(key)).toBe(value)
+  it.each([
+    ['automatic voters', false],
+    ['members', true],
+  ])(
+    'leaves the majority writable and the minority readable, and loses no acknowledged write, with %s',
+    async (_title, hasMembers) => {
+      using networks = Networks.open(2)
+      const { nodes, abc } = await open(networks, hasMembers)
+      await using _nodes = nodes
+      const [a, b, c] = abc
+      await expect.poll(() => a.run(({ store }) => store.status.loader), { timeout: 30_000 }).toBe(a.name)
+      await Promise.all(abc.map((node) => node.run(write)))
+      await Promise.all(abc.map((node) => node.run(written, 100)))
+      networks.cut()
+      // Only a new loader can acknowledge these writes.
+      await Promise.all([b, c].map((node) => node.run(written, 200)))
+      const minority = a.run(({ store }) => store.put('minority', 1, { timeout: 30_000 }))
+      await expect(minority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
+      expect(await a.run(({ store }) => [store.has('shared'), store.peek('minority') ?? 'none'])).toEqual([
+        true,
+        'none',
+      ])
+      const seen = await a.run(({ store }) => store.get('shared'))
+      expect(seen).toMatch(/^[abc]@/)
+      networks.heal()
+      await Promise.all(abc.map((node) => node.run(written, 100)))
+      const told = await Promise.all(abc.map((node) => node.run(stop)))
+      await a.run(({ store }) => store.put('last', 1, { timeout: 60_000, durability: 'all' }))
+      await Promise.all(abc.map((node) => node.run(has, 'last')))
+      const [first, ...others] = await Promise.all(abc.map((node) => node.run(contents)))
+      for (const other of others) expect(other).toEqual(first)
+      const there = new Map(first?.map(([key, value]) => [key, value]))
+      for (const { acknowledged, back } of told) {
+        expect(back).toEqual([])
+        for (const [key, value] of Object.entries(acknowledged)) {
+          // The shared key holds the last value that one of the nodes wrote.
+          if (key.startsWith('shared')) expect(there.has(key)).toBe(true)
+          else expect(there.get(key)).toBe(value)
+        }
       }
-    }
-    expect(there.has('minority')).toBe(false)
-    expect(
-      told.flatMap(({ codes }) => codes).filter((code) => code !== 'ERR_NO_QUORUM' && code !== 'ERR_NO_LOADER'),
-    ).toEqual([])
-  }, 120_000)
-
-  it('without members leaves both sides writable, and reports each value that is discarded when it heals', async () => {
-    using networks = Networks.open(2)
-    const { nodes, abc } = await open(networks, () => ({}))
-    await using _nodes = nodes
-    const [a, b, c] = abc
-    await Promise.all(abc.map((node) => node.run(write)))
-    await Promise.all(abc.map((node) => node.run(written, 50)))
-    networks.cut()
-    // Each side must first detect the partition. Writes acknowledged after that exist only on that side.
-    const alone = async ({ store }: StoreScene, size: number): Promise<void> => {
-      while (store.status.nodes.length !== size) await new Promise((resolve) => setTimeout(resolve, 20))
-    }
-    await Promise.all([a.run(alone, 1), b.run(alone, 2), c.run(alone, 2)])
-    await Promise.all(abc.map((node) => node.run(written, 50)))
-    const told = await Promise.all(abc.map((node) => node.run(stop)))
-    // Each side's nodes agree on that side's value.
-    const sides = [await a.run(contents), await b.run(contents)]
-    networks.heal()
-    await Promise.all(abc.map((node) => node.run(ready, 2)))
-    await a.run(({ store }) => store.put('last', 1, { timeout: 60_000, durability: 'all' }))
-    await Promise.all(abc.map((node) => node.run(has, 'last')))
-    const [first, ...others] = await Promise.all(abc.map((node) => node.run(contents)))
-    for (const other of others) expect(other).toEqual(first)
-    const there = new Map(first?.map(([key, value]) => [key, value]))
-    const discarded = new Set(
-      (await Promise.all(abc.map((node) => node.run(({ kept }) => kept.conflicts as [string, string][]))))
-        .flat()
-        .map(([key, value]) => `${key}: ${value}`),
-    )
-    for (const [key, value] of sides.flat()) {
-      if (there.get(key) !== value) expect(discarded).toContain(`${key}: ${value}`)
-    }
-    // Both sides wrote the shared key.
-    expect(discarded.size).toBeGreaterThan(0)
-    for (const { acknowledged } of told) for (const key of Object.keys(acknowledged)) expect(there.has(key)).toBe(true)
-  }, 120_000)
+      expect(there.has('minority')).toBe(false)
+      expect(
+        told.flatMap(({ codes }) => codes).filter((code) => code !== 'ERR_NO_QUORUM' && code !== 'ERR_NO_LOADER'),
+      ).toEqual([])
+    },
+    120_000,
+  )
 }
 
 const missing = missingForNetworks()

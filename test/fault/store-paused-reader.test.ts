@@ -14,9 +14,9 @@ async function seed({ store }: StoreScene): Promise<void> {
   await store.put('user', 'logged in')
 }
 
-/** Stops the process with a write that no other node has, which forces a loader to merge, and reads when it resumes. */
+/** Stops the process right after a write, and reads when it resumes. */
 async function readAfterPause({ store, say }: StoreScene) {
-  await store.put('last write', true, { durability: 'local' })
+  await store.put('last write', true)
   say('pausing')
   process.kill(process.pid, 'SIGSTOP')
 
@@ -47,9 +47,9 @@ async function expectCurrentReadAfterPause(nodes: StoreNodes, isLoaderPaused: bo
 }
 
 it.each([
-  ['loader', 'without members', {}],
+  ['loader', 'with automatic voters', {}],
   ['loader', 'with members', { members: names }],
-  ['follower', 'without members', {}],
+  ['follower', 'with automatic voters', {}],
 ])('a consistent read on a %s that was paused is current, %s', { timeout: 120_000 }, async (role, _mode, options) => {
   await using nodes = await StoreNodes.start(places, { ...options, ...TIMING })
   await expectCurrentReadAfterPause(nodes, role === 'loader')

@@ -6,11 +6,11 @@ import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
 
-/** A round takes about 15 s, mostly asleep, so several clusters share the rounds. */
+/** A round takes about 20 s, mostly asleep, so several clusters share the rounds. */
 const ROUNDS = Number(process.env.TSUNAGI_PAUSE_ROUNDS ?? 2)
 const CLUSTERS = Math.min(8, ROUNDS)
-/** How long all nodes with the latest writes may be frozen. The rest of the 8 s is a margin for a loaded machine. */
-const MAX_OUTAGE_MS = 6000
+/** Long enough for the other nodes to elect a loader, and to take the frozen node's vote away. */
+const MAX_OUTAGE_MS = 10_000
 
 interface RecordedEvent {
   readonly at: number
@@ -24,7 +24,6 @@ function startRecording({ store, kept }: StoreScene): void {
   kept.events = []
   kept.record = (text: string) => kept.events.push({ at: Date.now(), text })
   store.on('change', () => kept.record(`has ${store.peek('n')}`))
-  store.on('conflict', () => kept.record('reports a conflict'))
 
   let last = { at: Date.now(), role: '' }
   setInterval(() => {
@@ -99,13 +98,11 @@ async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
   node.process.kill('SIGCONT')
 }
 
-/** One node continues alone, and is then frozen itself while the stale nodes resume. */
+/** The others replace a frozen loader. One of them is then frozen itself, while the stale loader resumes. */
 const survivorFreezes: Round = async (nodes, random) => {
-  const survivor = random.pick(nodes)
   const loader = await findLoader(nodes)
-  // The loader freezes last. Otherwise an acknowledged write might exist only on nodes that stay frozen for too long.
-  for (const node of nodes) if (node !== survivor && node !== loader) node.process.kill('SIGSTOP')
-  if (loader !== survivor) await freezeInWrite(loader)
+  const survivor = random.pick(nodes.filter((node) => node !== loader))
+  await freezeInWrite(loader)
   await sleep(5000 + random.below(2000))
   await catchUp(survivor)
 
@@ -120,18 +117,11 @@ const majorityFreezes: Round = async (nodes, random) => {
   await freezeInWrite(writer)
   // If the writer were stopped just before it stops itself, it would do so after it is resumed.
   const others = frozen.filter((node) => node !== writer)
-  // The loader must finish sending this write. A freeze between two sends is the documented exception, which
-  // frozen-majority.test.ts covers.
-  await Promise.all(others.map((node) => node.run(() => {})))
   for (const node of others) node.process.kill('SIGSTOP')
   await Promise.all(frozen.map((node) => resumeAfter(node, MAX_OUTAGE_MS)))
 }
 
-/**
- * Each node freezes twice, at random times. A signal occasionally stops the loader between two sends, so this round can
- * hit the documented exception. The timeline then shows a takeover by a node that lacks the sum, while the loader and
- * the node that acknowledged the sum are frozen. Any other repeat is a bug.
- */
+/** Each node freezes twice, at random times. */
 const overlappingFreezes: Round = async (nodes, random) => {
   await Promise.all(
     nodes.map(async (node) => {

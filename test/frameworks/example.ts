@@ -85,7 +85,7 @@ export class Example {
 
   /** The invalid variable fails a build that starts a node. */
   build(): Promise<string[]> {
-    return run(this.script('build'), this.folder, { TSUNAGI_BOOTSTRAP: 'invalid' })
+    return run(this.script('build'), this.folder, { TSUNAGI_STORE: 'invalid' })
   }
 
   serve(line: string, env: NodeJS.ProcessEnv): Promise<Server> {

@@ -71,9 +71,9 @@ function defineTests(): void {
     })
 
     it('exits if its node cannot start', async () => {
-      const env = { ...(await newCluster()), TSUNAGI_BOOTSTRAP: 'invalid' }
+      const env = { ...(await newCluster()), TSUNAGI_STORE: 'invalid' }
       await using server = await example.serve(`${example.script('start')} ${startFlags}`, env)
-      await server.process.waitForOutput(/TSUNAGI_BOOTSTRAP/)
+      await server.process.waitForOutput(/TSUNAGI_STORE/)
       expect(await server.process.waitUntil(() => server.process.exit, 'to exit')).toEqual({ code: 1, signal: null })
     })
 
@@ -170,7 +170,7 @@ function defineTests(): void {
   })
 }
 
-/** Replaces both processes of a cluster whose data is only in memory, while each user keeps buying. */
+/** Replaces both processes of a cluster, while each user keeps buying. */
 async function deploy(example: Example, flags: string): Promise<void> {
   const env = await newCluster()
   const started: Server[] = []

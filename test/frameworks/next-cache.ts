@@ -224,14 +224,17 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
       for (const path of paths) cached.push(await sharedStamp(servers, path))
 
       loader.process.kill('SIGSTOP')
+      // One node of two has no quorum, so the revalidation waits.
+      let revalidating: Promise<Response> | undefined
       try {
         const rendered = await Promise.all(paths.map((path) => stampOf(follower, path)))
         expect(rendered.filter((stamp) => cached.includes(stamp))).toEqual([])
         await follower.process.waitForOutput(/Bypassing the cache/)
-        await post(follower, 'revalidate', { tag: 'item' })
+        revalidating = post(follower, 'revalidate', { tag: 'item' })
       } finally {
         loader.process.kill('SIGCONT')
       }
+      await revalidating
       await sharedStamp(servers, '/item/tea', cached[0])
     })
   })

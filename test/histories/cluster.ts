@@ -24,7 +24,8 @@ export interface ClusterOptions {
   readonly size: number
   readonly workloads: NodeConfig['workloads']
   readonly members?: readonly number[]
-  readonly hasDirectory?: boolean
+  /** Where embedded stores keep their data. By default, each host has its own state directory. */
+  readonly storage?: 'shared' | 'memory'
   readonly startServer?: StartServer
   readonly keep?: 'none'
   /** All nodes have one name, so they share only the server. */
@@ -70,8 +71,6 @@ export class Cluster implements AsyncDisposable {
 
   async start(hosts: readonly number[]): Promise<void> {
     for (const host of hosts) this.#spawn(host)
-    // Nodes that start together and have not found each other yet are partitioned.
-    if (hosts.length > 1) await this.converge()
     await this.#ask(hosts, 'run')
   }
 
@@ -151,17 +150,16 @@ export class Cluster implements AsyncDisposable {
   }
 
   #spawn(host: number): void {
-    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false } = this.#options
+    const { workloads, keep = 'all', storage, hasNamesakes = false } = this.#options
     const id = `n${host}-${++this.#starts}`
-    const embedded = {
-      ...(hasDirectory && { directory: this.#path('disk', host) }),
-      ...(this.members && { members: this.members.map(nameOf) }),
-    }
+    const embedded = storage === 'memory' ? 'memory:' : { ...(this.members && { members: this.members.map(nameOf) }) }
     const config: NodeConfig = {
       id,
       name: nameOf(host),
       peers: this.hosts.filter((peer) => peer !== host).map(nameOf),
       hasNamesakes,
+      // Only processes with one cluster name use the same directory.
+      ...(storage === 'shared' && { cluster: 'shop' }),
       build: resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
       historyDirectory: this.#directory,
       seed: this.#seed + this.#starts,
@@ -177,7 +175,8 @@ export class Cluster implements AsyncDisposable {
     ]
     const within = [...this.network.inside(host), 'env', ...faketime]
     const args = [join(this.#directory, 'node.mjs'), JSON.stringify(config)]
-    this.#nodes.set(host, { id, process: startNodeProcess(args, { within }) })
+    const env = { XDG_STATE_HOME: this.#path('disk', storage === 'shared' ? 0 : host) }
+    this.#nodes.set(host, { id, process: startNodeProcess(args, { within, env }) })
   }
 
   #ask<K extends keyof Requests>(hosts: readonly number[], request: K, ...args: Parameters<Requests[K]>) {

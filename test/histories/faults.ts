@@ -9,7 +9,7 @@ type Nodes = readonly [victim: number, ...others: number[]]
 /** Disrupts the cluster, and resolves when the disruption is over. */
 type Fault = (cluster: Cluster, nodes: Nodes, random: Random) => Promise<unknown>
 
-/** Long enough for a failover, but within the 8 s after which the default store treats a pause as a partition. */
+/** Long enough for a new loader, but too short for the node's locks to fail over. */
 const MAX_PAUSE_MS = 7000
 
 /** The stores of `fixtures/node.ts`. */

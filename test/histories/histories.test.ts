@@ -1,5 +1,5 @@
 /**
- * Records what real processes observe under faults, and checks it against the guarantee of each setup.
+ * Records what real processes observe under faults, and checks that it is linearizable on every setup.
  *
  * - `TSUNAGI_HISTORY_FAULTS`: the number of faults per setup. Default: one of each kind.
  * - `TSUNAGI_HISTORY_ONLY`: a regular expression that selects kinds of faults.
@@ -48,22 +48,21 @@ function defineTests(): void {
     const options = { concurrent: true, timeout: 300_000 + faults * 60_000 }
 
     const define = (): void => {
-      test(`${name} is ${setup.guarantee}`, options, async ({ expect, onTestFailed }) => {
+      test(`${name} is linearizable`, options, async ({ expect, onTestFailed }) => {
         const directory = mkdtempSync(join(tmpdir(), `tsunagi-history-${name}-`))
         onTestFailed(() => void process.stdout.write(`${name}: the history of seed ${seed} is in ${directory}\n`))
         await recordHistory(setup, faults, directory, new Random(seed + index))
 
-        const { violations, checked, staleKeys } = checkHistory(readHistory(directory), setup.guarantee)
+        const { violations, checked, staleKeys } = checkHistory(readHistory(directory))
         const total = Object.values(checked).reduce((sum, count) => sum + count, 0)
         process.stdout.write(`${name}: ${total} operations, ${faults} faults, ${violations.length} violations\n`)
         expect(violations).toEqual([])
 
-        // A history in which nothing succeeds has no violations either. Weaker setups count no register operations.
-        const isLinearizable = setup.guarantee === 'linearizable'
+        // A history in which nothing succeeds has no violations either.
         const idle = setup.workloads.filter((workload) => !checked[workload])
-        expect(idle, 'workloads without a checked operation').toEqual(isLinearizable ? [] : ['register'])
+        expect(idle, 'workloads without a checked operation').toEqual([])
         const hadStaleCopy = only === undefined && faults >= setup.faults.length && setup.faults.includes('longPause')
-        if (isLinearizable && setup.keep === undefined && hadStaleCopy) {
+        if (setup.keep === undefined && hadStaleCopy) {
           expect(staleKeys, 'keys whose local reads the checker rejects').toBeGreaterThan(0)
         }
 

@@ -19,7 +19,6 @@ export type Fact = Readonly<
   | { type: 'release'; fence: number }
   /** An attempt to take a lock whose only other holder has released it. */
   | { type: 'try-lock'; key: string; isGranted: boolean }
-  | { type: 'conflict'; key: string; discarded: unknown }
   | { type: 'log'; message: string }
   | { type: 'fault'; name: string; nodes: readonly number[] }
   /** The server was taken back to a captured state. Recorded once every node has reached the server again. */

@@ -169,11 +169,12 @@ class Pod {
     return env
   }
 
-  /** Pods share the host's root file system, so a variable that names a mount path gets the claim's directory instead. */
+  /** Pods share the host's root file system, so a variable that names a mount path gets the volume's directory instead. */
   #volumeAt(path) {
     const mount = this.#container.volumeMounts?.find(({ mountPath }) => mountPath === path)
-    const claim = this.#manifest.spec.volumes?.find(({ name }) => name === mount?.name)?.persistentVolumeClaim
-    return claim && join(this.#options.directory, claim.claimName)
+    const volume = this.#manifest.spec.volumes?.find(({ name }) => name === mount?.name)
+    if (volume?.emptyDir) return join(this.#options.directory, this.#manifest.metadata.uid, volume.name)
+    return volume?.persistentVolumeClaim && join(this.#options.directory, volume.persistentVolumeClaim.claimName)
   }
 
   #startContainer(sandbox, env) {

@@ -38,8 +38,8 @@ describe('leave', () => {
     await using cluster = await startCluster(2, { logger })
     const [leaving, frozen] = cluster.nodes
     await Promise.all(cluster.nodes.map((node) => node.store().ready({ nodes: 1, ...ample })))
+    await leaving.store().put('key', 1)
     cluster.pause(frozen)
-    await leaving.store().put('key', 1, { durability: 'local' })
 
     const left = leaving.leave(patient)
 

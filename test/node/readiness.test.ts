@@ -27,7 +27,7 @@ function reasonIn({
 it.each<[string, Situation]>([
   ['the node is leaving', { isLeaving: true }],
   ['connected to 1 of 2 nodes', { connected: 1, nodes: 2 }],
-  ['the store is waiting: no peers', { store: { bootstrapProblem: 'no peers' } }],
+  ['the store is waiting: no peers', { store: { problem: 'no peers' } }],
   ['discovery has not answered yet', { discovery: { sourceQuestion: 'unanswered' } }],
   ["DNS does not list this node's address yet", { discovery: { sourceQuestion: 'stale' } }],
   ['still looking for other nodes', { discovery: { mayFindPeers: true } }],

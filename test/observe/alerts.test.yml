@@ -33,7 +33,7 @@ tests:
               description: Run tsunagi status or open the dashboard for details and advice.
       - { eval_time: 16m, alertname: TsunagiWarning }
 
-  - name: a merge discards writes, and the node that noticed it is replaced
+  - name: a server loses writes, and the node that noticed it is replaced
     interval: 15s
     input_series:
       - { series: 'tsunagi_problems{job="shop", instance="a", kind="at-risk", level="warning"}', values: 1x8 stale }

@@ -56,7 +56,6 @@ describe('an observatory', () => {
         engine: 'mesh',
         here: false,
         loader: c.name,
-        split: false,
         size: 1,
         nodes: [{ node: c.name, role: 'loader' }],
         functions: [{ name: 'double', nodes: [c.name], errors: [] }],

@@ -16,7 +16,7 @@ import { asInternalCall } from '../../src/erlang/process/response-times.ts'
 import type { Term } from '../../src/erlang/term/index.ts'
 import { openTelemetry } from '../../src/observe/open-telemetry.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi.ts'
-import { Cluster, event } from '../support/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 const exporter = new InMemorySpanExporter()
 const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
@@ -66,7 +66,7 @@ beforeEach(async () => {
   const tracing = openTelemetry({ tracerProvider: provider, propagator })
   b = await cluster.start('b', { tracing })
   a = await cluster.start('a', { tracing, connectTo: b.name })
-  await event(a, 'nodeup', b.name)
+  await a.ready({ nodes: 1 })
   await b.start(Shop, { name: 'shop' })
   await b.start({ handleCall: () => traceIdHere() }, { name: 'stock' })
 })
@@ -154,7 +154,7 @@ describe('OpenTelemetry traces', () => {
     const tracing = openTelemetry({ tracerProvider: provider, propagator: long })
     const c = await cluster.start('c', { tracing })
     const d = await cluster.start('d', { tracing, connectTo: c.name })
-    await event(d, 'nodeup', c.name)
+    await d.ready({ nodes: 1 })
     await c.start(Shop, { name: 'shop' })
     c.expose('math', { double: (n: number) => n * 2 })
     await d.call({ name: 'shop', node: c.name }, 'here')
@@ -226,7 +226,7 @@ describe('OpenTelemetry traces', () => {
 
   it('start a new trace if the caller does not trace', async () => {
     const plain = await cluster.start('plain', { connectTo: b.name })
-    await event(plain, 'nodeup', b.name)
+    await plain.ready({ nodes: 1 })
     const { result, traceId } = await traced(() => plain.call({ name: 'shop', node: b.name }, 'here'))
     expect(result).not.toBe(traceId)
     expect(result).toMatch(/^[0-9a-f]{32}$/)

@@ -45,10 +45,13 @@ export function openCoordination(node, { authors, jobLog, port }) {
     broadcast: ({ id }) => void pubsub.broadcast('news', id),
     'get-prices': ({ ids }) => Promise.all(ids.split(',').map(getPrice)),
     'invalidate-price': ({ id }) => prices.delete(id),
+    /** Only the first request should find the function missing. */
     'add-tax': ({ net }) =>
-      store.call('add-tax', [Number(net)], () => {
+      store.run('add-tax', [Number(net)]).catch(async (error) => {
+        if (error.code !== 'ERR_FUNCTION_MISSING') throw error
         report('definition')
-        return (amount) => amount * 1.25
+        await store.define('add-tax', (amount) => amount * 1.25)
+        return store.run('add-tax', [Number(net)])
       }),
 
     /** Only the lock keeps this read-modify-write from losing a concurrent charge. */

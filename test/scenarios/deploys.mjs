@@ -46,19 +46,19 @@ const strategies = {
   'pm2-reload': { processes: 2, Manager: Pm2, deploy: (pm2) => pm2.reload() },
 }
 
-/** Every combination of a strategy, a readiness probe and a directory, by names such as `deploy/surge+probe`. */
+/** Every combination of a strategy, a readiness probe and storage in memory, by names such as `deploy/surge+probe`. */
 const combinations = Object.fromEntries(
   Object.entries(strategies).flatMap(([name, strategy]) =>
     [false, true].flatMap((hasProbe) =>
-      [false, true].map((hasDirectory) => [
-        `deploy/${name}${hasProbe ? '+probe' : ''}${hasDirectory ? '+directory' : ''}`,
-        { Manager: Orchestrator, ...strategy, hasProbe, hasDirectory },
+      [false, true].map((isInMemory) => [
+        `deploy/${name}${hasProbe ? '+probe' : ''}${isInMemory ? '+memory' : ''}`,
+        { Manager: Orchestrator, ...strategy, hasProbe, isInMemory },
       ]),
     ),
   ),
 )
 
-/** Shows why the manual recommends a directory with pm2: the data survives only if there is one. */
+/** pm2 replaces the only process with one that never starts, so the data survives only in a directory. */
 const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2) => pm2.reloadBroken() }
 
 /** year/ moves a few actors on every setup. These runs do so at full size, and start each new process first. */
@@ -68,6 +68,6 @@ export const deploys = {
   ...combinations,
   'deploy/actors': withActors,
   'deploy/actors+postgres': { ...withActors, hasPostgres: true },
-  'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
-  'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
+  'deploy/pm2-broken': brokenReload,
+  'deploy/pm2-broken+memory': { ...brokenReload, isInMemory: true, expectsLoss: true },
 }

@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now, until } from './clock.mjs'
 import { connectMachines, first, second } from './machines.mjs'
-import { call } from './requests.mjs'
 
 /** Starts three processes. The first is the oldest, and therefore the loader. */
 async function open(shop, options = () => ({})) {
@@ -64,68 +63,41 @@ export const libfaketime = existsSync('/usr/lib')
       .find(existsSync)
   : undefined
 
-const dismissDiscardedWrites = (shop) =>
-  shop.run(['node_modules/tsunagi/dist/cli/main.js', 'status', '--dismiss', 'discarded-writes'])
-
-const CONTESTED = { id: 'contested' }
-
-/**
- * Makes conflicting changes on both sides of a partition. Returns a function that checks, after the merge, that what the
- * larger side has acknowledged before the link healed is still there.
- */
-function contest(shop, near, far, isCut) {
-  const invoices = new Map()
-  let lastOrder = 0
-  let isLoggedOut = false
-
-  const addInvoices = async () => {
-    for (let n = 0; isCut(); n++, await sleep(200)) {
-      const number = await call(near.url, 'add-invoice', { id: `near-${n}` })
-      if (isCut()) invoices.set(`near-${n}`, number)
-    }
-  }
-  const order = async () => (await fetch(`${near.url}/order`)).json()
-  const addOrders = async () => {
-    for (; isCut(); await sleep(20)) {
-      const number = await order()
-      if (isCut()) lastOrder = number
-    }
-  }
-  const logOut = async () => {
-    await Promise.all([call(far.url, 'set-session', CONTESTED), call(near.url, 'destroy-session', CONTESTED)])
-    isLoggedOut = isCut()
-  }
-  const farWork = [call(far.url, 'add-invoice', { id: 'far' }), fetch(`${far.url}/order`)]
-  const work = Promise.allSettled([addInvoices(), addOrders(), logOut(), ...farWork])
-
-  return async () => {
-    await work
-    shop.log(`the larger side has acknowledged ${invoices.size} invoices, order ${lastOrder}, logout ${isLoggedOut}`)
-    if (lastOrder === 0) shop.notice('side with two processes took no order', 'while the link was cut')
-    if ((await order()) <= lastOrder) shop.notice('order undone', lastOrder)
-    if (isLoggedOut && (await call(near.url, 'get-session', CONTESTED)) !== null)
-      shop.notice('logout undone', CONTESTED.id)
-    const kept = await call(near.url, 'list-invoices')
-    for (const [id, number] of invoices) if (kept[number - 1] !== id) shop.notice('invoice lost', id)
-  }
+/** Waits until all processes follow one loader again. */
+async function endOutage(shop) {
+  const hasRecovered = async () => (await shop.storesWithoutLoader()).length === 0
+  if (!(await until(hasRecovered)))
+    shop.notice('store without a loader', JSON.stringify(await shop.storesWithoutLoader()))
+  shop.outage.to = now()
 }
 
-/** Drops all packets between one of three processes and the other two. All three keep serving their users. */
+/** Resolves with whether a process has acknowledged an order within a time. */
+const takesOrder = ({ url }, timeoutMs) =>
+  fetch(`${url}/order`, { signal: AbortSignal.timeout(timeoutMs) }).then(
+    ({ ok }) => ok,
+    () => false,
+  )
+
+/** Drops all packets between one of three processes and the other two. Only those two can still write. */
 async function cutLink(shop, startUsers, position, durationMs) {
   const { cut, heal, there } = await connectMachines()
   Object.assign(shop.env, { TSUNAGI_COOKIE: 'correct-horse-battery', TSUNAGI_PEERS: `${first},${second}` })
-  await open(shop, (n) => (n === position ? { host: second, within: there } : { host: first }))
+  // The first process cannot found a store until the other machine has one too.
+  const elsewhere = { host: second, within: there, env: { XDG_STATE_HOME: join(shop.env.HOME, 'second') } }
+  await Promise.all(
+    [1, 2, 3].map((n) => sleep(n * 1000).then(() => shop.start(n === position ? elsewhere : { host: first }))),
+  )
   const [near, far] = [first, second].map((address) => shop.up.find(({ host }) => host === address))
-  await call(near.url, 'set-session', CONTESTED)
   await startUsers()
 
   for (const server of shop.servers) server.isTouched = true
   shop.apart = [now(), Infinity]
+  shop.outage = { servers: [far], from: now(), to: Infinity }
   cut(far.port)
-  let isCut = true
-  const checkLargerSide = contest(shop, near, far, () => isCut)
-  await sleep(durationMs)
-  isCut = false
+  const orders = [near, far].map((server) => takesOrder(server, durationMs))
+  const [hasNearOrder, hasFarOrder] = await Promise.all([...orders, sleep(durationMs)])
+  if (!hasNearOrder) shop.notice('side with two processes took no order', 'while the link was cut')
+  if (hasFarOrder) shop.notice('isolated process took an order', 'while the link was cut')
   heal()
 
   const isReconnected = async () => {
@@ -133,16 +105,8 @@ async function cutLink(shop, startUsers, position, durationMs) {
     return response.ok && (await response.json()).length === 3
   }
   if (!(await until(isReconnected))) shop.notice('machine stayed isolated', '30 s after the link was healed')
-  // Each lock has a holder on both sides until the stores have merged.
-  const haveMerged = async () => (await shop.storesWithoutLoader()).length === 0
-  if (!(await until(haveMerged))) shop.notice('stores did not merge', JSON.stringify(await shop.storesWithoutLoader()))
+  await endOutage(shop)
   shop.apart[1] = now()
-  await checkLargerSide()
-
-  // Both sides have counted orders, so the operator must learn that one count is lost.
-  const dismissal = await dismissDiscardedWrites(shop)
-  if (dismissal.text.includes('cannot be dismissed'))
-    shop.notice('status did not show the discarded writes', dismissal.text)
 }
 
 /** The short cut barely outlasts a failover, and the long one outlasts the connections. year/ has one in between. */
@@ -182,12 +146,13 @@ export const failures = {
     const drained = []
     const freezeTogether = async (child) => {
       await new Promise((resolve) => drained.push(resolve) === 2 && drained.map((resume) => resume()))
+      // The third process has no quorum, so its users' writes wait or fail. None that succeeds may be lost.
+      for (const server of shop.servers) server.isTouched = true
+      shop.outage = { servers: shop.servers, from: Math.min(shop.outage.from, now()), to: Infinity }
       await freeze(child)
     }
     await Promise.all(shop.up.slice(0, 2).map((server) => shop.disturb(server, freezeTogether)))
-    // A write that was in flight can end up on both sides, and the merge then reports its older copy. The users' own
-    // records show whether an acknowledged write was lost.
-    await dismissDiscardedWrites(shop)
+    await endOutage(shop)
   },
 
   ...Object.fromEntries(cutLinks),

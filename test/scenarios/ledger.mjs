@@ -20,7 +20,6 @@ const THINK_TIME_MS = 20
 const defaults = {
   actors: 0,
   excuse: () => [],
-  hasService: true,
   retriesConnections: true,
   // About as long as a full-size deploy, so that the actors' first tasks fall due in each of its phases.
   taskWindowMs: 60_000,
@@ -48,7 +47,6 @@ export class Ledger {
    * @param options.jobLog the file in which the application reports its side effects
    * @param options.excuse see `Findings`. By default, no request may fail, and nothing may be lost or repeated
    * @param options.actors the number of actors, each with storage, tasks and a WebSocket
-   * @param options.hasService whether to call the service
    * @param options.hasCoordination whether to use the features in coordination.mjs
    * @param options.hasValues whether to use those in values.mjs
    * @param options.ratePerSecond sends steps at this rate, even while others hang. By default, each of four clients waits for its reply
@@ -56,7 +54,7 @@ export class Ledger {
    */
   constructor(options) {
     this.#options = { ...defaults, ...options }
-    const { actors, excuse, hasCoordination, hasService, hasValues, jobLog } = this.#options
+    const { actors, excuse, hasCoordination, hasValues, jobLog } = this.#options
     writeFileSync(jobLog, '')
     this.findings = new Findings(excuse)
 
@@ -64,7 +62,7 @@ export class Ledger {
     this.#records = [
       SessionRecords,
       JobRecords,
-      ...(hasService ? [ServiceRecords] : []),
+      ServiceRecords,
       ...(actors > 0 ? [ActorRecords] : []),
       ...(hasCoordination ? [MessageRecords, ComputationRecords, LockRecords] : []),
       ...(hasValues ? [CounterRecords, ExpiryRecords, AlarmRecords] : []),

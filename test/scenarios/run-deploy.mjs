@@ -1,15 +1,14 @@
 // Runs one deploy scenario for run.mjs, prints the verdict, and exits with 1 if anything was lost.
-import { join } from 'node:path'
 import { startPostgres } from '../../bench/harness/servers.mjs'
 import { deploys } from './deploys.mjs'
 import { Ledger } from './ledger.mjs'
 import { openScenario, settings } from './scenario.mjs'
 
 const scenario = deploys[settings.name]
-const { Manager, deploy, expectsLoss, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = scenario
+const { Manager, deploy, expectsLoss, hasActors, hasPostgres, hasProbe, isInMemory, processes } = scenario
 const { build, size, env, jobLog, log, logFile, finish } = await openScenario()
 
-if (hasDirectory) env.DATA_DIR = join(env.HOME, 'data')
+if (isInMemory) env.TSUNAGI_STORE = 'memory:'
 if (hasActors) env.ACTORS = 'true'
 const postgres = hasPostgres ? await startPostgres() : undefined
 if (hasPostgres) env.TSUNAGI_STORE = postgres.url
@@ -29,8 +28,8 @@ log('deploying')
 await deploy(manager, { ledger })
 await ledger.progress()
 
-// Anything that the deploy left only in memory is lost by a full restart.
-if (hasDirectory) {
+// Anything that the deploy left only in memory is lost by a full restart. That would also close the actors' sockets.
+if (!isInMemory && !hasActors) {
   log('restarting from disk')
   await manager.stop()
   await manager.start(1)

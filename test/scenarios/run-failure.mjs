@@ -15,7 +15,6 @@ const ledger = new Ledger({
   size,
   jobLog,
   excuse: (what, steps) => (what === 'failed requests' || what === 'jobs that ran twice' ? steps : []),
-  hasService: false, // each side of a partition would issue the same invoice numbers
 })
 
 let users

@@ -84,6 +84,8 @@ export class Shop {
   deeds = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
+  /** The processes that had no quorum, and when: `{ servers, from, to }`. */
+  outage = { servers: [], from: Infinity, to: Infinity }
   /** How often a process's clock was set forward. */
   clockJumps = 0
   #notices = []
@@ -123,6 +125,11 @@ export class Shop {
 
   wasApart(from, to = from) {
     return to > this.apart[0] && from < this.apart[1]
+  }
+
+  lackedQuorum(server, from, to = from) {
+    const { outage } = this
+    return outage.servers.includes(server) && to > outage.from && from < outage.to
   }
 
   /** Returns the stores whose processes do not agree on exactly one loader, with each process's view. */

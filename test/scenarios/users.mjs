@@ -4,6 +4,8 @@ import { io } from 'socket.io-client'
 import { now, until } from './clock.mjs'
 
 const MAX_LATENCY_MS = 7000
+/** A lock moves 9 s after its holder is cut off. */
+const MAX_LOCK_FAILOVER_MS = 12_000
 
 class User {
   /** The process that the load balancer currently routes this user to. `homes` lists all such processes so far. */
@@ -29,7 +31,7 @@ export class Users {
   #isOver = false
   #loops
   #messages = []
-  #orders = new Map()
+  #orders = new Set()
 
   constructor(shop) {
     this.#shop = shop
@@ -99,24 +101,27 @@ export class Users {
     const startedAt = now()
     const { server } = user
     const request = () => `/${path}, ${Math.round(now() - startedAt)} ms`
+    const lackedQuorum = () => this.#shop.lackedQuorum(server, startedAt, now())
     try {
       const headers = { cookie: user.cookie, connection: 'close' }
       const response = await fetch(`${server.url}/${path}`, { headers, signal: AbortSignal.timeout(30_000) })
       const text = await response.text()
       if (!response.ok) throw new Error(`${response.status} ${text}`)
-      if (now() - startedAt > MAX_LATENCY_MS) this.#notice('request took over 7 s', user, request())
+      const limitMs = path === 'charge' && this.#shop.wasApart(startedAt, now()) ? MAX_LOCK_FAILOVER_MS : MAX_LATENCY_MS
+      if (now() - startedAt > limitMs && !lackedQuorum()) this.#notice('request was slow', user, request())
       const cookie = response.headers.get('set-cookie')?.split(';')[0]
-      return { answer: JSON.parse(text), cookie }
+      return { answer: JSON.parse(text), cookie, lackedQuorum: lackedQuorum() }
     } catch (error) {
       const why = `${request()}: ${error.cause?.code ?? error.message}`
-      this.#notice('request failed', user, why)
+      if (!lackedQuorum()) this.#notice('request failed', user, why)
       return {}
     }
   }
 
   async #visit(user) {
-    const { answer, cookie } = await this.#request(user, 'visit')
-    if (answer === undefined) return
+    const { answer, cookie, lackedQuorum } = await this.#request(user, 'visit')
+    // express-session sends its response even if it could not save the session.
+    if (answer === undefined || lackedQuorum) return
     const undone = user.visits + 1 - answer
     const why = `visit ${answer} after ${user.visits}`
     if (cookie !== undefined && user.visits > 0) this.#notice('session lost', user, why)
@@ -143,10 +148,8 @@ export class Users {
   async #order(user) {
     const { answer } = await this.#request(user, 'order')
     if (answer === undefined) return
-    const other = this.#orders.get(answer)
-    this.#orders.set(answer, now())
-    if (other === undefined || this.#shop.wasApart(other)) return
-    this.#notice('order had a duplicate number', user, answer)
+    if (this.#orders.has(answer)) this.#notice('order had a duplicate number', user, answer)
+    this.#orders.add(answer)
   }
 
   async #charge(user) {

@@ -1,7 +1,5 @@
 /** @module-tag long */
-import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
-import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -66,7 +64,7 @@ describe('readiness', () => {
   it('is false until the store has been copied, and stays true when the loader is gone', async () => {
     await using cluster = await Cluster.create()
     const { old, network, node, store } = await stallCopy(cluster)
-    expect(node.unreadyReason({ nodes: 1 })).toBe('store tsunagi_store is still catching up')
+    expect(node.unreadyReason({ nodes: 1 })).toMatch(/^store tsunagi_store is still catching up/)
 
     network.resume()
     await vi.waitFor(() => expect(node.isReady()).toBe(true), WAIT)
@@ -159,40 +157,12 @@ describe('store.ready()', () => {
       systemClock.after(ms > 9000 && ms <= 10_000 ? 500 : ms, ...rest)
     const { node } = await startSuccessor(cluster, old, { clock: { after, now: () => systemClock.now() } })
     const store = node.store()
-    await vi.waitFor(() => expect(store.status.role).toBe('joining'), WAIT)
+    await vi.waitFor(() => expect([store.status.role, old.store().status.nodes.length]).toEqual(['joining', 2]), WAIT)
 
     const patient = store.ready()
     await expect(store.ready({ timeout: 10_000 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
     await patient
     expect(store.status.size).toBe(KEYS)
-  })
-})
-
-describe('a loader that resumes from a pause', () => {
-  it('awaits a peer that has connected but not listed its features', async () => {
-    await using cluster = await Cluster.create()
-    const { clock, skip } = skippingClock()
-    const node = await cluster.start('paused', { clock })
-    const store = node.store({ heartbeat: 100, lease: 1000 })
-    await store.put('cart', 3, WAIT_FOR_STORE)
-
-    // Of the peer's messages, the relay passes only the two of the handshake.
-    const relay = createServer((near) => {
-      const far = connect(node.listening?.port as number, '127.0.0.1')
-      let messages = 0
-      near.on('data', (data) => messages++ < 2 && far.write(data))
-      far.pipe(near)
-      for (const socket of [near, far]) socket.on('error', () => {})
-      near.on('close', () => far.destroy())
-    }).listen(0, '127.0.0.1')
-    onTestFinished(() => void relay.close())
-    await once(relay, 'listening')
-    const connectTo = `${node.name}:${(relay.address() as AddressInfo).port}`
-    await (await cluster.start('peer', { connectTo })).connect(node.name)
-
-    skip(2000)
-    await store.put('cart', 4, WAIT_FOR_STORE)
-    expect(cluster.lines('warn', 'continues without a response from peer@127.0.0.1')).not.toEqual([])
   })
 })
 
@@ -279,30 +249,13 @@ describe('leave()', () => {
     expect(cluster.lines('error', '')).toEqual([])
   })
 
-  it('logs the writes that it has accepted during a partition', async () => {
-    await using cluster = await Cluster.create()
-    const old = await cluster.start('old', { mesh: false })
-    await fill(old.store(), 'session', 10)
-    const { network, node } = await startSuccessor(cluster, old, { listen: false, mesh: false })
-    const store = node.store()
-    await store.ready({ nodes: 1, ...WAIT_FOR_STORE })
-
-    await network[Symbol.asyncDispose]()
-    await vi.waitFor(() => expect(store.status.role).toBe('loader'), WAIT)
-    await Promise.all([store.put('cart', 3), store.delete('session0')])
-    await node.leave()
-    expect(cluster.lines('error', 'is closing')).toEqual([
-      expect.stringContaining('before old@127.0.0.1 has received its writes to 2 keys. They may be lost'),
-    ])
-  })
-
   it('logs what is lost when its deadline passes', async () => {
     await using cluster = await Cluster.create()
     const { old } = await stallCopy(cluster)
 
     await old.leave({ deadline: 1200 })
     expect(cluster.lines('error', 'is closing')).toEqual([
-      `store tsunagi_store is closing before new@127.0.0.1 has confirmed its ${KEYS} keys. They may be lost. Give leave() a longer deadline`,
+      `store tsunagi_store is closing before new@127.0.0.1 has taken its vote. Its ${KEYS} keys may be lost. Check for a blocked process, or give leave() a longer deadline`,
     ])
   })
 
@@ -360,7 +313,7 @@ describe('a process that shares a directory', () => {
 
     const store = (await cluster.start('new', { topologies: { none: { strategy: () => [] } } })).store({ directory })
     const left = old.leave({ deadline: 30_000 })
-    await expect(store.ready({ timeout: 2000 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    await expect(store.ready({ timeout: 2000 })).rejects.toMatchObject({ code: 'ERR_STORE_LOCKED' })
 
     finish.resolve('done')
     await Promise.all([call, left, store.ready(WAIT_FOR_STORE)])

@@ -28,7 +28,8 @@ async function migrateHalf(cluster: Cluster, order: readonly string[]) {
   const old = await cluster.start('old')
   const next = await cluster.start('next', { stores: { engine: serverEngine('fake://one', '1') } })
   const steps: Record<string, () => Promise<unknown>> = {
-    old: () => old.store().ready(),
+    // A node that knows of the server does not let the embedded store be founded.
+    old: async () => (old.nodes().length > 0 ? old.store() : await old.store().ready()),
     next: () => next.store().ready(),
     connect: () => next.connect(old.name),
   }
@@ -76,6 +77,38 @@ describe('a store that connected nodes keep in different places', () => {
     expect(cluster.lines('error', 'holds different data')).toHaveLength(4)
     expect(cluster.lines('error', '')).toHaveLength(4)
     expect(await dividedText(direct)).toMatch(/^store tsunagi_store is divided: .*fake:\/\/other/)
+  })
+
+  it.each([
+    ['old', 'next'],
+    ['next', 'old'],
+  ] as const)('leaves %s ready, and makes %s unready until the other has closed the store', async (first, later) => {
+    await using cluster = await Cluster.create()
+    const nodes = await migrateHalf(cluster, [first, later, 'connect'])
+
+    await expect.poll(() => [nodes[first].isReady(), nodes[later].isReady()], WAIT).toEqual([true, false])
+    expect(nodes[later].unreadyReason()).toContain(`${nodes[first].name} opened it first`)
+    await nodes[first].store().close()
+    await expect.poll(() => nodes[later].isReady(), WAIT).toBe(true)
+  })
+
+  it('leaves a new node ready if it joins the earlier store', async () => {
+    await using cluster = await Cluster.create()
+    const { next } = await migrateHalf(cluster, ['old', 'next', 'connect'])
+    const newest = await cluster.join('newest')
+    await newest.store().ready({ nodes: 1 })
+
+    await expect.poll(() => excluded(newest.store()), WAIT).toEqual([next.name])
+    await expect.poll(() => [newest.isReady(), next.isReady()], WAIT).toEqual([true, false])
+  })
+
+  it('is never founded beside a node that defaults to a server, which stays ready', async () => {
+    await using cluster = await Cluster.create()
+    const { old, next } = await migrateHalf(cluster, ['connect', 'old', 'next'])
+
+    await expect.poll(() => old.unreadyReason(), WAIT).toContain(`${next.name} `)
+    await expect.poll(() => excluded(next.store()), WAIT).toEqual([old.name])
+    expect([old.isReady(), next.isReady()]).toEqual([false, true])
   })
 
   it('is not reported for a node that does not open the store', async () => {

@@ -41,7 +41,6 @@ export class MemoryCluster {
         loader: false,
         members: false,
         disk: false,
-        conflicts: false,
       },
       open: (context) => new MemoryEngine(this, context),
       same: () => true,
@@ -183,7 +182,14 @@ export class MemoryEngine implements StoreEngine {
 
   status(): EngineStatus {
     const nodes = Array.from(this.#cluster.engines, ({ context }) => context.host.name)
-    return { role: this.#closed ? 'closed' : 'alone', loader: undefined, epoch: 1, sequence: 0, nodes, size: this.size }
+    return {
+      role: this.#closed ? 'closed' : 'follower',
+      loader: undefined,
+      epoch: 1,
+      sequence: 0,
+      nodes,
+      size: this.size,
+    }
   }
 
   async close(): Promise<void> {

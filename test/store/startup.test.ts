@@ -1,6 +1,5 @@
 import { describe, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
-import { staticNodes } from '../../src/cluster/index.ts'
 import { atom, type StartOptions } from '../../src/index.ts'
 import { internalsOf } from '../../src/node/internals.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -39,14 +38,6 @@ describe.concurrent('a starting node', () => {
     await expect(node.store({ loader: A }).put('stock', 5)).rejects.toThrow('no node that can be loader is connected')
     expect(node.isReady()).toBe(true)
   })
-
-  it.for([true, false])('warns about its first topology only after a write (%s)', async (hasWritten, { expect }) => {
-    await using cluster = await Cluster.create()
-    const node = await cluster.start('a')
-    await (hasWritten ? node.store().put('stock', 5) : node.store().ready())
-    for (const name of ['first', 'second']) node.topology(name, { strategy: staticNodes([A]) })
-    expect(cluster.lines('warn', 'had accepted writes alone')).toHaveLength(hasWritten ? 1 : 0)
-  })
 })
 
 /** A loader wakes up without its link to a peer, which does not redial. */
@@ -75,7 +66,7 @@ describe.concurrent('a node that resumes after a freeze', () => {
 
   it.for([
     ['mesh: false', { mesh: false }, 'net_tick_timeout'],
-    ['a filter', { topologies: { app: { strategy: () => [], filter: () => false } } }, 'net_tick_timeout'],
+    ['a filter', { topologies: { app: { strategy: () => [A], filter: () => false } } }, 'net_tick_timeout'],
     ['a deliberate disconnect', {}, 'disconnect'],
   ] as const)('respects %s', async ([, options, reason], { expect }) => {
     await using cluster = await Cluster.create()

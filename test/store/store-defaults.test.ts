@@ -55,6 +55,12 @@ describe('the stores option', () => {
     expect(await resolved('f', { stores: { members: ['f@h'] } })).toHaveProperty('directory')
   })
 
+  it.each(['store', 'stores'])('refuses a URL object in %s, without showing its password', async (option) => {
+    await using cluster = await Cluster.create()
+    const started = cluster.start('a', { [option]: new URL('postgres://shop:secret@127.0.0.1:1/shop') })
+    await expect(started).rejects.toThrow(`${option}: got a URL object. Pass a string, as in \`stores: url.href\``)
+  })
+
   it("yields to a store's own options, and never adds an option that conflicts with them", async () => {
     await using cluster = await Cluster.create()
     const onServer = await cluster.start('a', { stores: SERVER_URL })

@@ -15,8 +15,8 @@ export class Cluster implements AsyncDisposable {
     this.epmdPort = epmdPort
   }
 
-  static async create(): Promise<Cluster> {
-    return new Cluster(await freePort())
+  static async create(epmdPort?: number): Promise<Cluster> {
+    return new Cluster(epmdPort ?? (await freePort()))
   }
 
   /** Starts `alive@127.0.0.1` with an EPMD for this test and the cookie `c`. `start` can come from another build. */

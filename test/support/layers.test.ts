@@ -58,7 +58,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
 const names = Object.keys(layers)
 const subfolders = {
   calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
-  'engines/embedded/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  'engines/embedded/replication': ['log', 'replica', 'raft'],
   actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
   observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
 }

@@ -80,14 +80,6 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   // Only the application itself can reach these limits; peers hit their own limits first.
   'Pending writes per process': 'own',
   'Pending updates per node': 'own',
-  'Remembered deletions': [
-    'engines/embedded/replication/merge/tombstones',
-    'keeps up to 100,000 tombstones, and drops the oldest together',
-  ],
-  'Remembered partition sides': [
-    'engines/embedded/replication/merge/tombstones',
-    'a merge history keeps the latest 32 sides of partitions',
-  ],
   Job: ['adapters/bullmq/nodes', 'reject conflicting options and oversized data'],
   'Flow, added atomically': [
     'adapters/bullmq/redis-parity',
@@ -98,12 +90,8 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',
-  'Follower lag': ['engines/embedded/replication/raft/voter-replica', 'trims its log even if its disk has failed'],
+  'Follower lag': ['engines/embedded/replication/raft/following', 'trims its log even if its disk has failed'],
   'Remembered clients': ['engines/embedded/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
-  'Merge data in flight': [
-    'engines/embedded/replication/merge/merge',
-    'is sent in parts, with a limit on those that the leader has not acknowledged yet',
-  ],
   'Remembered loader changes': [
     'engines/embedded/replication/log/bounds',
     'a version vector keeps the latest 4,096 terms',

@@ -62,7 +62,9 @@ export class SimulatedLinks {
     const { latency = 400, random, timeline } = this.#host
     const link = this.#links.get(pair(from, to))
     if (link?.up !== true || !link.seenUp.has(from)) return
-    const arrival = Math.max(timeline.now + 0.1 + random.next() ** 4 * latency, link.arrival.get(to) ?? 0)
+    // Two equal times could swap when they are converted to delays and back.
+    const earliest = (link.arrival.get(to) ?? 0) + 1e-6
+    const arrival = Math.max(timeline.now + 0.1 + random.next() ** 4 * latency, earliest)
     link.arrival.set(to, arrival)
     const arrive = (): void => {
       if (!link.up) return

@@ -344,7 +344,6 @@ export function fakeView(shown: Scene): View {
           remote: false,
           here: true,
           loader: SELF,
-          split: false,
           epoch: 3,
           members: [],
           size: 3,
@@ -360,7 +359,6 @@ export function fakeView(shown: Scene): View {
             stale: 1,
             computed: 3,
             failed: 0,
-            conflicts: 0,
           })),
           functions: [
             {

@@ -81,8 +81,8 @@ export const SCENES = {
     problems: [
       lost,
       problem('store', 'store rates is not accepting writes', {
-        reason: '1 of 3 members are connected',
-        advice: 'Start the missing nodes.',
+        reason: `there is no quorum without ${FUYU}`,
+        advice: 'Start them with their directories. If they are gone for good, run `tsunagi store recover`.',
         nodes: [AKI],
         item: 'rates',
       }),

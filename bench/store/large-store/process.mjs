@@ -1,7 +1,9 @@
 /** One process of `large-store.mjs` or `rejoin.mjs`. It runs the commands that its parent sends, and measures itself. */
 import { existsSync, openSync, readSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { inMemory } from '../../harness/stores.mjs'
 
+const THIS_BUILD = new URL('../../../dist/index.js', import.meta.url).href
 const SESSION_TTL_MS = 86_400_000
 const TIMEOUT_MS = 240_000
 const MAX_EXPIRY_WAIT_MS = 20_000
@@ -25,12 +27,12 @@ let longestTurn = { wallMs: 0, cpuMs: 0 }
 
 export const commands = {
   /** @param {import('../../../dist/index.js').NodeOptions} options @param {Setup} setup */
-  async start(options, { entry, timesTurns = true }) {
+  async start(options, { entry = THIS_BUILD, timesTurns = true }) {
     if (timesTurns) setInterval(endTurn, 2)
-    const { startNode } = await (entry === undefined ? import('../../../dist/index.js') : import(entry))
+    const { startNode } = await import(entry)
     // Killed peers are expected, so only errors are worth printing.
     const logger = { debug() {}, info() {}, warn() {}, error: console.error }
-    node = await startNode({ ...options, logger })
+    node = await startNode({ ...options, ...inMemory(entry), logger })
   },
 
   /** @param {import('../../../dist/store/index.js').StoreOptions} options */

@@ -18,8 +18,8 @@ const entryKey = (key: string) =>
 const tagSlot = (tag: string) => hash('sha256', tag).slice(0, 4)
 
 export async function openCache(node: TsunagiNode) {
-  // The limit is never reached, but keeps this store on the nodes, like the next.
-  const slots = node.store({ name: 'next-tags', maxEntries: 100_000 })
+  // A size-limited store may lose any key, so the tags need an ordinary one.
+  const slots = node.store({ name: 'next-tags' })
   await slots.ready()
   const entries = node.store({ name: 'next-cache', maxBytes: MAX_BYTES })
   await entries.ready()

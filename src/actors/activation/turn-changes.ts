@@ -5,8 +5,6 @@ import { warnOfLostItems } from '../../calls/protocol/lost-items.ts'
 import { discardResult, isAsyncIterable, openSource, toIterable } from '../../calls/streams/streams.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { lostIterables } from '../../erlang/term/lost-items.ts'
-import { ChangeWeight } from '../../store/engine/actor-keys.ts'
-import { CLOSE_METHOD } from '../protocol/connection-wire.ts'
 import type { ActorRecord } from '../records/record.ts'
 import { BackgroundWork } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
@@ -25,7 +23,7 @@ interface Instance {
   readonly type: HostedClass
   readonly host: ReportingHost
   readonly record: ActorRecord
-  readonly connections: { prepare(turn: Turn, changesRecord: boolean): void } | undefined
+  readonly connections: { prepare(turn: Turn): void } | undefined
   state: ActorState | undefined
   alarm: number | null
   isDeleted: boolean
@@ -47,7 +45,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   try {
     if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn, type.name, host.environment)
     if (!isStopRequest(turn) && !turn.deletesActor) state = activation.state?.encode(turn.label, turn.isReadOnly)
-    activation.connections?.prepare(turn, state !== undefined || activation.alarm !== record.alarm)
+    activation.connections?.prepare(turn)
   } catch (error) {
     if (turn instanceof CallTurn) discardResult(turn.outcome)
     turn.finish(true, error)
@@ -58,16 +56,12 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   let hasWrites = false
   if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
 
-  const isLostSocket = !(turn instanceof CallTurn) && turn.name === 'onClose'
-  let weight: number = activation.alarm === record.alarm ? ChangeWeight.incidental : ChangeWeight.alarm
   if (turn.deletesActor) {
-    weight = ChangeWeight.state
     activation.isDeleted = true
     activation.state = undefined
-    record.clear(isLostSocket)
+    record.clear()
     activation.alarm = null
   } else if (state !== undefined) {
-    weight = ChangeWeight.state
     record.state = state
   } else if (activation.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false
 
@@ -81,8 +75,6 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
-  if (!isIncidental(turn)) record.noteRequest(weight)
-  else if (!isLostSocket) record.noteChange(ChangeWeight.incidental)
   record.save()
   return true
 }
@@ -100,12 +92,6 @@ export function rollBack(activation: Instance, turn: Turn): void {
   }
 
   if (LOGGED_TURNS.includes(turn.label)) host.problems.failed(address, turn.label, turn.outcome)
-}
-
-/** Whether such a turn runs without a caller asking for it, and therefore on both sides of a partition. */
-function isIncidental(turn: Turn): boolean {
-  if (turn instanceof CallTurn) return turn.firesAlarm || turn.name === CLOSE_METHOD
-  return turn.name !== EXCLUSIVE || turn.queuedBy !== undefined
 }
 
 /** Whether a due alarm has moved past the next idle stop, so that the next start will find it due again. */

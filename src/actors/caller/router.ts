@@ -52,8 +52,6 @@ export interface RouterEnvironment {
   hosts(className: string): readonly string[]
   /** False also if the node's name now belongs to another cluster, which has its own actor at this address. */
   isConnected(node: string, address: string): boolean
-  /** Whether a host's copy of the store has yet to merge with this node's. */
-  isOnOtherSide?(node: string, address: string): boolean
 }
 
 /** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
@@ -104,7 +102,7 @@ export class ActorRouter {
     const known = this.#routes.get(address)
     const previous = known?.calls.at(-1)
     // A route without calls has not been told if its host has gone.
-    if (known !== undefined && (previous !== undefined || this.#takesCalls(known.host as string, address))) {
+    if (known !== undefined && (previous !== undefined || this.#isReachable(known.host as string, address))) {
       known.calls.push(call)
       if (known.host !== undefined) this.#send(known, call, previous)
       return
@@ -283,16 +281,12 @@ export class ActorRouter {
 
   #chooseHost({ address, avoided }: Route): string | undefined {
     const owner = this.#redirects.size === 0 ? undefined : this.#redirects.get(address)
-    if (owner !== undefined && this.#takesCalls(owner, address)) return owner
+    if (owner !== undefined && this.#isReachable(owner, address)) return owner
 
     const hosts = this.#environment.hosts(address.slice(0, address.indexOf(':')))
     const first = pickOwner(hosts, address)
-    const isUsable = (host: string): boolean => avoided?.has(host) !== true && this.#takesCalls(host, address)
+    const isUsable = (host: string): boolean => avoided?.has(host) !== true && this.#isReachable(host, address)
     return first === undefined || isUsable(first) ? first : pickOwner(hosts.filter(isUsable), address)
-  }
-
-  #takesCalls(host: string, address: string): boolean {
-    return this.#isReachable(host, address) && this.#environment.isOnOtherSide?.(host, address) !== true
   }
 
   #isReachable(host: string, address: string): boolean {

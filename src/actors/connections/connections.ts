@@ -18,7 +18,7 @@ import {
 import type { ActorRecord } from '../records/record.ts'
 import type { GatewayLinks, HostEnvironment } from '../runtime/environment.ts'
 import type { ActorProblems } from '../runtime/problems.ts'
-import { CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
+import { type CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
 import {
   type ConnectionOwner,
   connectionId,
@@ -44,7 +44,7 @@ interface Instance {
   readonly isStopped: boolean
   readonly running: Turn | undefined
   readonly turn: Turn | undefined
-  readonly storage: { readonly hasWrites: boolean; section(letter: string): ActorStorage }
+  readonly storage: { section(letter: string): ActorStorage }
   runNext(turns: readonly Turn[]): void
 }
 
@@ -179,17 +179,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   }
 
   /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE` */
-  prepare(turn: Turn, changesRecord: boolean): void {
+  prepare(turn: Turn): void {
     if (turn.deletesActor) return this.#dropAll(turn)
     for (const connection of this.#exposed) if (connection.checkData()) this.#touched.add(connection)
     for (const connection of this.#touched) this.#store(connection, turn)
-
-    const subject = this.#subject
-    const isTracked =
-      this.#host.environment.canMerge && turn instanceof CallTurn && turn.header.lastChange !== undefined
-    if (!isTracked || subject === undefined || !(changesRecord || this.#activation.storage.hasWrites)) return
-    subject.lastChange = turn.header.number
-    if (this.#store(subject, turn)) turn.outcome = true
   }
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
@@ -308,16 +301,15 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // What gateways call
 
   /** Runs one of the calls in `protocol/connection-wire.ts`, as the running turn. */
-  handle({ call: { caller, method, args }, header }: CallTurn): unknown {
+  handle({ call: { caller, method, args } }: CallTurn): unknown {
     const [channel, socket, ...rest] = args
     if (typeof channel !== 'string') throw invalidEvent()
-    if (Array.isArray(socket)) return this.#sync(channel, socket, rest[0] === true, rest[1] as number[] | undefined)
+    if (Array.isArray(socket)) return this.#sync(channel, socket, rest[0] === true)
     if (typeof socket !== 'number') throw invalidEvent()
 
     const connection = this.#connections.get(connectionId(channel, socket))
     if (connection === undefined && method !== CONNECT_METHOD) this.#proveCurrent()
     if (method === MESSAGE_METHOD) {
-      this.#closeIfBehind(connection, header.lastChange)
       return connection?.isOpen ? this.#runHook('onMessage', connection, rest[0]) : connection !== undefined
     }
     if (method === CLOSE_METHOD) return connection && this.#closed(connection, rest as unknown as CloseStatus)
@@ -325,15 +317,14 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     const [creation, data] = rest
     if (method !== CONNECT_METHOD || typeof creation !== 'number') throw invalidEvent()
     if (connection !== undefined) return undefined
-    const added = this.#add([channel, socket, [caller, creation], null, data, 0])
+    const added = this.#add([channel, socket, [caller, creation], null, data])
     this.#touched.add(added)
     this.#outboxOf(this.#turn).frame(added.outlet)
     return this.#runHook('onConnect', added)
   }
 
-  #sync(channel: string, sockets: readonly number[], hasGap: boolean, lastChanges?: readonly number[]): SyncReply {
+  #sync(channel: string, sockets: readonly number[], hasGap: boolean): SyncReply {
     const known = sockets.map((socket) => this.#connections.get(connectionId(channel, socket)))
-    for (const [i, connection] of known.entries()) this.#closeIfBehind(connection, lastChanges?.[i])
     const unknown = sockets.filter((_, i) => known[i] === undefined)
     if (hasGap || unknown.length > 0) this.#proveCurrent()
 
@@ -346,13 +337,6 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       if (open.size > 0) this.#outboxOf(this.#turn).frame(outlet)
     }
     return [this.fence, unknown]
-  }
-
-  /** Closes a connection if a merge has discarded some of its messages. Its client can then reconnect and resend them. */
-  #closeIfBehind(connection: HostedConnection | undefined, acknowledged = 0): void {
-    if (connection?.lastChange !== undefined && connection.lastChange < acknowledged) {
-      this.close(connection, CLOSE.forgotten)
-    }
   }
 
   /** Makes the reply wait for a commit. A replaced instance cannot commit, and does not know the newer connections. */

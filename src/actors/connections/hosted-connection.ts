@@ -22,7 +22,7 @@ export type StoredConnection = readonly [
   gateway: GatewayId,
   closing: CloseStatus | null,
   data: unknown,
-  /** The data's links come first, if it has any. The final item is the last change: see `markOutdated`. */
+  /** The data's links, if it has any. 1.x appended a number, for its merges. */
   ...rest: (readonly Link[] | number | undefined)[],
 ]
 
@@ -42,8 +42,6 @@ export class HostedConnection implements Connection {
   readonly socket: number
   /** Set from when the actor closes the connection. It is stored, because the order to close the socket can be lost. */
   closing: CloseStatus | null
-  /** See `protocol/connection-wire.ts`. Undefined if a 0.6.0 host has written the connection. */
-  lastChange: number | undefined
   isRemoved = false
   /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */
   snapshot: EncodedTerm | undefined
@@ -63,7 +61,6 @@ export class HostedConnection implements Connection {
     this.outlet = outlet
     this.socket = socket
     this.closing = closing
-    this.lastChange = rest.at(-1) as number | undefined
     this.#owner = owner
     this.#data = new OwnedValue(linked(data, rest[0]), owner.types)
   }
@@ -113,7 +110,7 @@ export class HostedConnection implements Connection {
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
     const { root, links } = this.#data.scan()
-    const rest = links === undefined ? [this.lastChange] : [links, this.lastChange]
+    const rest = links === undefined ? [] : [links]
     const stored: StoredConnection = [channel, this.socket, gateway, this.closing, root, ...rest]
     return snapshotState(stored, this.snapshot, this.#owner.types)
   }

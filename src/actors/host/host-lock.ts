@@ -119,22 +119,26 @@ export class HostLock {
  * Records when this node first sees each host lock without a holder, and calls `onEnd` once for each. For another host's
  * lock, that is when the lock ends.
  *
- * This host's own lock usually has no holder between its key's arrival and the write's acknowledgment, so it is recorded
- * when it is acquired instead. A host that takes its own actors back after one freeze therefore does not suspect the
- * alarms that have become due under that lock. With the exact time, a lone host would delay them by `MAX_COPY_WAIT_MS`.
+ * This host's own lock is recorded when it is acquired instead. A host that takes its own actors back after one freeze
+ * therefore does not suspect the alarms that have become due under that lock. With the exact time, a lone host would
+ * delay them by `MAX_COPY_WAIT_MS`.
  * An alarm that freezes the host again is suspected, because it was due before the next lock.
  */
 export function watchHostLocks(
   { roles }: StoreInternals,
+  self: string,
   now: () => number,
   onEnd: () => void,
 ): ReadonlyMap<string, number> {
   const endedAt = new Map<string, number>()
   roles.onAnyChange((name) => {
     const hostLock = name.slice(LOCK_PREFIX.length)
-    if (!name.startsWith(LOCK_PREFIX) || endedAt.has(hostLock) || roles.holder('lock', name) !== undefined) return
+    if (!name.startsWith(LOCK_PREFIX) || endedAt.has(hostLock)) return
+
+    const holder = roles.holder('lock', name)?.node
+    if (holder !== undefined && (holder !== self || roles.isHeldByNamesake('lock', name))) return
     setLatest(endedAt, hostLock, now(), MAX_REMEMBERED_LOCKS)
-    onEnd()
+    if (holder === undefined) onEnd()
   })
   return endedAt
 }
@@ -148,7 +152,7 @@ export function hasOtherHost({ roles }: StoreInternals, self: string): boolean {
 }
 
 /**
- * Whether the host of an ended lock has neither crashed nor frozen, as when a merge has revoked the lock. Such a host
+ * Whether the host of an ended lock has neither crashed nor frozen, as when it could not renew the lock in time. Such a host
  * immediately takes the next lock of the same series. A freeze starts a new series, because a task may have caused it.
  */
 export function hasSurvived({ roles }: StoreInternals, hostLock: string): boolean {

@@ -1,5 +1,4 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { BUILT_IN_STORE } from '../../base/internal-protocol.ts'
 import { boolean, duration, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { checkErrorDetails, type ErrorDetails } from '../../calls/protocol/errors.ts'
 import { checkQueue } from '../../calls/provider/limiter.ts'
@@ -121,7 +120,7 @@ function openStore(node: ActorNode, given: StoreOptions & { readonly name: strin
   const hasOptions = Object.keys(given).length > 1
   // Hosts hold their live actors in memory, so on a server they need no copy of the other records.
   const keep = node.withStoreDefaults(given).engine?.keepNone === true ? { keep: open?.keep ?? 'none' } : {}
-  const store = open !== undefined && !hasOptions ? open : node.store({ ...keep, ...given, ...BUILT_IN_STORE })
+  const store = open !== undefined && !hasOptions ? open : node.store({ ...keep, ...given })
 
   const { core } = storeInternals(store)
   const { maxBytes, maxEntries } = core.options.engineOptions

@@ -13,15 +13,7 @@ import { isList } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../node/internals.ts'
-import {
-  ALARM_PREFIX,
-  isConnectionKey,
-  MERGE_PREFIX,
-  RECORD_PREFIX,
-  summarize,
-  TASKS_PREFIX,
-  TRASH_PREFIX,
-} from '../../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, TASKS_PREFIX, TRASH_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Change } from '../../store/engine/engine.ts'
 import { type Store, storeInternals } from '../../store/store.ts'
 import type { ActorNode } from '../api/actor.ts'
@@ -84,7 +76,7 @@ export class ActorServer {
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
-    const { core, roles } = storeInternals(store)
+    const { core } = storeInternals(store)
     this.store = store
     this.#node = node
     this.#client = client
@@ -98,25 +90,19 @@ export class ActorServer {
     this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
     this.#hostLock = this.#createLock()
 
-    core.onChange((change) => {
-      if (change.cause === 'merge' || change.cause === 'resync') this.#replaced(change)
-    })
-    store.on('conflict', ({ key, discarded, kept }) => {
-      const hasStorage =
-        key.startsWith(RECORD_PREFIX) && [discarded, kept].some((each) => summarize(each?.bytes)?.storageId)
-      if (hasStorage) this.#host.problems.storageMerged(key.slice(RECORD_PREFIX.length))
+    // A snapshot may have replaced the record that a live actor relies on.
+    core.onChange(({ cause, key }) => {
+      if (cause !== 'resync' || !key.startsWith(RECORD_PREFIX)) return
+      queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
     })
     const moves = new StorageMoves(this.#host, this.#closing.signal)
-    void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
+    void this.#watch(MERGE_PREFIX, 'the list of unfinished merges', () => moves)
 
     this.#taskWakes = new TaskWakes(this.#host, this.#responsibility)
     client.scope.on('join', (group) => this.#taskWakes.hostJoined(group))
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)
-    // Other classes may use another store.
-    client.isOnOtherSide = (host, address) =>
-      host !== node.name && roles.isOnOtherSide(host) && this.#host.classes.has(splitAddress(address)[0])
 
     const isResponsible = (address: string): boolean => this.#responsibility.covers(address)
     const createCleanup = () => new StorageCleanup(this.#host.environment, isResponsible)
@@ -214,7 +200,7 @@ export class ActorServer {
     const { core } = storeInternals(this.store)
     const index = new StorageIndex(core)
     const wallClock = clock.fake?.wallClock ?? core.wallClock
-    const endedLocks = watchHostLocks(storeInternals(this.store), wallClock, () => {
+    const endedLocks = watchHostLocks(storeInternals(this.store), node.name, wallClock, () => {
       this.#responsibility.probeHosts(this.#host.classes.keys())
       this.#taskWakes.lockEnded()
     })
@@ -235,7 +221,6 @@ export class ActorServer {
       lockEndedAt: (hostLock) => endedLocks.get(hostLock),
       hasSurvived: (hostLock) => hasSurvived(storeInternals(this.store), hostLock),
       isOnlyCopy: () => this.#isOnlyCopy,
-      canMerge: this.#canMerge,
       taskHosts: this.#taskHosts,
       read: (key) => core.read(key),
       range: (range) => index.range(range),
@@ -247,21 +232,9 @@ export class ActorServer {
     }
   }
 
-  /** When a partition heals, the other side's values may replace those that a live actor or an open socket relies on. */
-  #replaced({ key, previous }: Change): void {
-    if (key.startsWith(RECORD_PREFIX)) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
-    else if (previous !== undefined && this.#canMerge && isConnectionKey(key)) {
-      queueMicrotask(() => this.#closing.signal.aborted || this.#client.connections.requestSync(previous))
-    }
-  }
-
-  get #canMerge(): boolean {
-    return this.store.engine === 'mesh' && this.store.members.length === 0
-  }
-
   get #isOnlyCopy(): boolean {
     const { store } = this
-    if (!this.#canMerge || store.directory !== undefined) return false
+    if (store.engine !== 'mesh' || store.members.length > 0 || store.directory !== undefined) return false
     return store.status.role !== 'follower' && !hasOtherHost(storeInternals(store), this.#node.name)
   }
 

@@ -5,15 +5,10 @@
 //
 //   (onConnect)   Channel, Socket, Creation, Data
 //   (onMessage)   Channel, Socket, Message
-//                 returns false if the socket is unknown, and true if it is closing or the message is its `LastChange`
+//                 returns false if the socket is unknown, and true if it is closing
 //   (onClose)     Channel, Socket, Code, Reason
-//   (sync)        Channel, [Socket], HasGap, [LastChange]
+//   (sync)        Channel, [Socket], HasGap
 //                 returns [Fence, [Socket]], with the sockets that it does not know
-//
-// A merge can discard messages that the actor has acknowledged, and the actor must not handle later ones from that
-// socket. So on a store that merges, both ends keep `LastChange`: the call number of the socket's last message that
-// changed anything. The actor commits it with the change, and closes the socket if the gateway's number is higher.
-// A message carries the number in its header, because the number can grow between two attempts.
 //
 // Output travels back without acknowledgements, and only to nodes that have connected a socket:
 //

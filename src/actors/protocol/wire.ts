@@ -1,6 +1,6 @@
 // Actor calls are typed calls (see `calls/protocol/wire.ts`) to the service `actor`, with this target:
 //
-//   [Address, Caller, Number, Previous, Oldest, Flags, LastChange?]
+//   [Address, Caller, Number, Previous, Oldest, Flags]
 //
 // A host that does not run a call refuses it with one of:
 //
@@ -66,8 +66,6 @@ export interface CallHeader {
   /** The number of the oldest unanswered call. Earlier calls are never sent again. */
   readonly oldest: number
   readonly flags: number
-  /** Only for a socket's message. See `connection-wire.ts`. */
-  readonly lastChange?: number | undefined
 }
 
 export function encodeHeader({ address, caller, number, previous, oldest, flags }: CallHeader): Term {
@@ -80,8 +78,7 @@ export function decodeHeader(term: Term): CallHeader | undefined {
   for (let i = 1; i <= 5; i++) if (!Number.isSafeInteger(term[i])) return undefined
 
   const [address, caller, number, previous, oldest, flags] = term
-  const lastChange = term.length > 6 && Number.isSafeInteger(term[6]) ? term[6] : undefined
-  return { address, caller, number, previous, oldest, flags, lastChange } as CallHeader
+  return { address, caller, number, previous, oldest, flags } as CallHeader
 }
 
 /** Asks whether a call to `address` is waiting for the turn where the probe started. See `host/cycles.ts`. */

@@ -4,22 +4,12 @@
 import { hasCode, type TsunagiError } from '../../base/errors.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
-import { ChangeWeight, storagePrefix, TRASH_PREFIX } from '../../store/engine/actor-keys.ts'
+import { storagePrefix, TRASH_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../../store/engine/engine.ts'
 import type { Version } from '../../store/engine/version.ts'
 import { wakeTimeWrite } from '../api/task-format.ts'
 import { AGAIN, REJECTED, refusalWithError } from '../protocol/wire.ts'
-import {
-  type AlarmCrashes,
-  alarmWrite,
-  hasData,
-  type LastChanges,
-  type LastRequest,
-  nextLastChanges,
-  type Origin,
-  parseRecord,
-  recordWrite,
-} from './record-format.ts'
+import { type AlarmCrashes, alarmWrite, hasData, parseRecord, recordWrite } from './record-format.ts'
 import { ReplyCache } from './reply-cache.ts'
 import type { WriteBuffer } from './write-buffer.ts'
 
@@ -55,23 +45,13 @@ export class ActorRecord {
   storageId: string | undefined
   /** The lock of the previous instance's host, if that instance never released its claim, as after a crash. */
   readonly abandonedBy: string | null
-  /** Whether a merge wrote the version that this instance started from. */
-  readonly wasMerged: boolean
+  /** Whether the actor has been deleted since this record was created. */
+  wasDeleted: boolean
   readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
   readonly #committer: Committer
   readonly #activation: { readonly isStopped: boolean; abort(reason: Term): void }
-  /** Undefined until the actor has had data. */
-  #origin: Origin | undefined
-  #lastChanges: LastChanges
-  #lastRequest: LastRequest
-  /** Whether the next commit has a change that a caller asked for. */
-  #isRequested = false
-  /** The {@link ChangeWeight} of the next commit. */
-  #weight: number = ChangeWeight.none
-  /** Whether the last commit had data, and the actor has not been deleted since. */
-  #hadData: boolean
   /** The value of the alarm key, or undefined if it must be written regardless. */
   #indexedAlarm: number | null | undefined = null
   /** The value that the next commit gives the key of the actor's tasks. Undefined leaves the key as it is. */
@@ -92,25 +72,20 @@ export class ActorRecord {
   /** @param activation aborted when a commit fails @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
   constructor(
     address: string,
-    entry: (Pick<Entry, 'bytes' | 'version'> & { readonly origin?: Version }) | undefined,
+    entry: Pick<Entry, 'bytes' | 'version'> | undefined,
     committer: Committer,
     activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
     const fields = parseRecord(address, entry)
-    const { owner, alarm, state, replies, alarmFailures, alarmCrashes, storageId, origin, lastChanges } = fields
+    const { owner, alarm, state, replies, alarmFailures, alarmCrashes, storageId, wasDeleted } = fields
     this.owner = owner
     this.abandonedBy = owner
-    this.wasMerged = entry?.origin?.equals(entry.version) === false
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.alarmCrashes = alarmCrashes
     this.storageId = storageId
     this.state = state
-    this.#origin = origin
-    this.#lastChanges = lastChanges
-    // A merge that has rewritten the record may have added the tasks of another side's callers.
-    this.#lastRequest = this.wasMerged ? undefined : fields.lastRequest
-    this.#hadData = hasData(this)
+    this.wasDeleted = wasDeleted
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
     this.#address = address
@@ -128,10 +103,6 @@ export class ActorRecord {
     return this.alarm === null ? null : Math.max(this.alarm, this.alarmCrashes?.[1] ?? this.alarm)
   }
 
-  get wasDeleted(): boolean {
-    return (this.#origin?.[1] ?? 0) > 0
-  }
-
   get isCommitted(): boolean {
     return this.#queued === undefined && this.#writing === undefined
   }
@@ -146,32 +117,14 @@ export class ActorRecord {
     return (this.#queuedKeys?.bytes ?? 0) >= MAX_BATCH_BYTES
   }
 
-  /** Raises the {@link ChangeWeight} of the next commit. */
-  noteChange(weight: number): void {
-    this.#weight = Math.max(this.#weight, weight)
-  }
-
-  /** Like {@link ActorRecord.noteChange}, for a change that a caller has asked for. */
-  noteRequest(weight: number): void {
-    this.#isRequested = true
-    this.noteChange(weight)
-  }
-
   addWrites(writes: WriteBuffer): void {
     if (this.#queuedKeys === undefined) this.#queuedKeys = writes
     else for (const [key, value] of writes.values) this.#queuedKeys.set(key, value)
   }
 
   /** Deletes the state and the storage, which includes the tasks. */
-  clear(isForLostSocket: boolean): void {
-    const [createdAt, deletions, firstVersion]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
-    // The socket may be open on the other side of a partition, so earlier changes must not make this deletion final.
-    if (isForLostSocket && firstVersion !== undefined) {
-      this.#weight = ChangeWeight.none
-      this.#lastChanges = new Array(ChangeWeight.state).fill(firstVersion)
-    }
-    this.#origin = [createdAt, deletions + 1]
-    this.#hadData = false
+  clear(): void {
+    this.wasDeleted = true
     this.state = undefined
     if (this.storageId !== undefined) this.#wakeTime = null
     this.#deletedStorageId = this.storageId
@@ -187,7 +140,7 @@ export class ActorRecord {
     this.#committer.add(this)
   }
 
-  /** Rewrites the alarm key, which can disagree with the record after a partition has healed. */
+  /** Rewrites the alarm key, which can disagree with the record after an import, or a merge of 1.x. */
   repairAlarm(): void {
     this.#indexedAlarm = undefined
     this.save()
@@ -240,11 +193,6 @@ export class ActorRecord {
     this.#queuedKeys = undefined
 
     const { owner, alarm, state, alarmFailures, alarmCrashes, alarmDueAt, storageId } = this
-    this.#updateOrigin()
-    this.#lastChanges = nextLastChanges(this.#lastChanges, this.version, this.#weight)
-    this.#weight = ChangeWeight.none
-    this.#lastRequest = this.#isRequested ? undefined : (this.#lastRequest ?? this.version?.toString())
-    this.#isRequested = false
     const fields = {
       owner,
       alarm,
@@ -253,9 +201,7 @@ export class ActorRecord {
       alarmFailures,
       alarmCrashes,
       storageId,
-      origin: this.#origin,
-      lastChanges: this.#lastChanges,
-      lastRequest: this.#lastRequest,
+      wasDeleted: this.wasDeleted,
     }
     const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
 
@@ -273,19 +219,6 @@ export class ActorRecord {
     }
     if (keys !== undefined) for (const write of keys.toWrites(storagePrefix(storageId as string))) writes.push(write)
     return { record: this, writes, bytes: (this.state?.bytes.length ?? 0) + (keys?.bytes ?? 0) }
-  }
-
-  /**
-   * Records the first version that has data. Otherwise a merge would mistake an empty record's expiry for a deletion.
-   */
-  #updateOrigin(): void {
-    const [origin, hadData] = [this.#origin, this.#hadData]
-    this.#hadData = hasData(this)
-    if (!this.#hadData) this.#origin = origin && [origin[0], origin[1]]
-    else if (origin === undefined) this.#origin = [this.#committer.wallClock(), 0]
-    else if (origin.length === 2 && hadData && this.version !== undefined) {
-      this.#origin = [origin[0], origin[1], this.version.toString()]
-    }
   }
 
   written(version: Version): void {
@@ -323,7 +256,6 @@ export interface CommitterHost {
   submit(writes: readonly (Put | Delete)[]): Promise<Version>
   /** Schedules `run` for the end of this event loop turn. */
   later(run: () => void): void
-  wallClock(): number
 }
 
 /** Group commit: while one batch is in flight, the changes of all actors collect for the next one. */
@@ -334,10 +266,6 @@ export class Committer {
 
   constructor(host: CommitterHost) {
     this.#host = host
-  }
-
-  wallClock(): number {
-    return Math.floor(this.#host.wallClock())
   }
 
   add(record: ActorRecord): void {

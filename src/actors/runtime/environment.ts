@@ -33,6 +33,8 @@ export interface HostEnvironment extends CommitterHost {
   /** The `CallHeader.caller` of the calls that this node makes. */
   readonly caller: number
   readonly clock: Clock
+  /** Milliseconds since 1970. */
+  wallClock(): number
   readonly logger: Logger
   readonly types?: TypeRegistry
   /** Logs a method's error if it is unexpected. */
@@ -60,8 +62,6 @@ export interface HostEnvironment extends CommitterHost {
   hasSurvived?(hostLock: string): boolean
   /** Whether the store's data may exist only in this process's memory. */
   isOnlyCopy(): boolean
-  /** Whether both sides of a partition can commit, so that a merge may discard commits. */
-  readonly canMerge?: boolean
   readonly taskHosts: TaskHosts
   /** Reads a key. The result may be out of date, but is never older than this host's last commit. */
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>

@@ -257,18 +257,6 @@ export class ActorProblems {
     return now - firstAt
   }
 
-  storageMerged(address: string): void {
-    const message =
-      'it ran on both sides of a partition, so its storage may combine keys of both and not match its state'
-    this.#log(
-      'warn',
-      address,
-      'merge',
-      LOG_INTERVAL_MS,
-      `${message}. To prevent this, use \`members\`, PostgreSQL or Redis`,
-    )
-  }
-
   #log(level: 'warn' | 'error', address: string, kind: string, intervalMs: number, message: string, data = {}): void {
     const { clock, logger } = this.#environment
     const [className, id] = splitAddress(address)

@@ -86,7 +86,6 @@ export class StorageCleanup {
     const markers = await Promise.all(batch.map(({ storageId }) => read(TRASH_PREFIX + storageId)))
     await this.#deleteKeys(batch.filter((_, i) => markers[i] !== undefined))
 
-    // A merge may have brought more keys, and renewed a marker.
     const deletions = batch.flatMap(({ storageId }, i): Delete[] => {
       const marker = markers[i]
       return marker === undefined ? [] : [{ kind: 'delete', key: TRASH_PREFIX + storageId, expected: marker.version }]
@@ -126,7 +125,7 @@ export class StorageCleanup {
     const { read, submit } = this.#environment
     const unused: Page[] = []
     for (const page of pages) {
-      // After a partition, the record of a side that has not deleted the actor may have won.
+      // A merge of 1.x, or an import, can have restored a record whose storage is marked.
       if (storageIdOf(await read(RECORD_PREFIX + page.address)) !== page.storageId) unused.push(page)
     }
     if (unused.length > 0) await submit(unused.flatMap(({ keys }) => keys.map((key) => ({ kind: 'delete', key }))))

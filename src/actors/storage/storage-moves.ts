@@ -1,5 +1,5 @@
-// When a merge discards an actor's record, it leaves a marker for the record's storage: see `merge-actors.ts` in the
-// embedded engine. The hosts then move those keys into the surviving actor's storage, where they never replace a key.
+// Finishes what 1.x has left undone. When its merge discarded an actor's record, it left a marker for that record's
+// storage. The hosts move those keys into the surviving actor's storage, where they never replace a key.
 //
 // Every host does this, so that no single failure prevents it. Each step is a compare-and-set on the record, which makes
 // the hosts' attempts idempotent and fences any live instance. A marker lasts until the last key has moved, so any host
@@ -9,7 +9,6 @@ import { pause } from '../../base/wait.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import {
-  ChangeWeight,
   LAST_CHARACTER,
   MERGE_PREFIX,
   RECORD_PREFIX,
@@ -17,14 +16,7 @@ import {
   TRASH_PREFIX,
 } from '../../store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../store/engine/engine.ts'
-import {
-  hasData,
-  newStorageId,
-  nextLastChanges,
-  parseRecord,
-  recordWrite,
-  valueBytes,
-} from '../records/record-format.ts'
+import { hasData, newStorageId, parseRecord, recordWrite, valueBytes } from '../records/record-format.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 import type { ActorProblems } from '../runtime/problems.ts'
 
@@ -34,7 +26,7 @@ const MAX_BATCH_BYTES = 1024 * 1024
 const RACE_DELAY_MS = 20
 const RETRY_DELAY_MS = 1000
 
-interface MergingHost {
+interface MovingHost {
   readonly environment: Pick<HostEnvironment, 'clock' | 'range' | 'read' | 'submit'>
   readonly problems: Pick<ActorProblems, 'failed'>
   evict(address: string): void
@@ -44,12 +36,12 @@ interface MergingHost {
 
 /** Moves the keys of marked storage. */
 export class StorageMoves {
-  readonly #host: MergingHost
+  readonly #host: MovingHost
   readonly #closing: AbortSignal
   /** The storage IDs whose keys this host is moving. */
   readonly #moving = new Set<string>()
 
-  constructor(host: MergingHost, closing: AbortSignal) {
+  constructor(host: MovingHost, closing: AbortSignal) {
     this.#host = host
     this.#closing = closing
   }
@@ -95,14 +87,12 @@ export class StorageMoves {
         : await range({ start, end: start + LAST_CHARACTER, reverse: false, limit: MOVES_PER_BATCH })
     if (page.length === 0) {
       const trash: Put[] = isDeleted ? [{ kind: 'put', key: TRASH_PREFIX + source, value: address }] : []
-      // A later merge may have brought more keys, and renewed the marker.
       await submit([{ kind: 'delete', key: MERGE_PREFIX + source, expected: marker.version }, ...trash])
       return true
     }
 
     const storageId = record.storageId ?? newStorageId()
-    const lastChanges = nextLastChanges(record.lastChanges, entry?.version, ChangeWeight.incidental)
-    const moved = { ...record, owner: null, storageId, lastChanges, lastRequest: undefined }
+    const moved = { ...record, owner: null, storageId }
     const writes: (Put | Delete)[] = [recordWrite(address, moved, entry?.version)]
     let bytes = 0
     for (const [sourceKey, stored] of page) {

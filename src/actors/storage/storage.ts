@@ -43,11 +43,6 @@ export class HostedStorage implements StorageBackend, TurnEffect {
     return this.#environment.types
   }
 
-  /** Whether the running turn has written anything. */
-  get hasWrites(): boolean {
-    return this.#writes !== undefined
-  }
-
   /** See {@link StorageSection}. */
   section(letter: string): ActorStorage {
     return new StorageSection(this, letter)

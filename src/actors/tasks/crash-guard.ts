@@ -32,18 +32,15 @@ const MAX_REMEMBERED_SUSPECTS = 1000
  *   restarted the hosts that a task of the same name has crashed.
  * - `postponed`: it has replaced a task that is still backing off.
  * - `crashed`: its last run was marked, and has lost its host.
- * - `interrupted`: the same, but that host has only dropped the actor, as when a commit fails or a partition heals.
+ * - `interrupted`: the same, but that host has only dropped the actor, as when a commit fails.
  */
 type CrashVerdict = 'run' | 'mark' | 'wait' | 'postponed' | 'crashed' | 'interrupted'
 
-type Claim = Pick<ActorRecord, 'abandonedBy' | 'owner' | 'wasMerged'>
+type Claim = Pick<ActorRecord, 'abandonedBy' | 'owner'>
 
-/**
- * Whether the previous host may have crashed. A merge also ends the locks of live hosts. Those on the loader's side take
- * new locks at once. The others must join first, so a claim that the merge has brought from them proves nothing.
- */
-export function mayHaveCrashed({ abandonedBy, owner, wasMerged }: Claim, { hasSurvived }: HostEnvironment): boolean {
-  return abandonedBy !== null && abandonedBy !== owner && !wasMerged && !hasSurvived?.(abandonedBy)
+/** Whether the previous host may have crashed. A live host can lose its lock too, but then takes a new one. */
+export function mayHaveCrashed({ abandonedBy, owner }: Claim, { hasSurvived }: HostEnvironment): boolean {
+  return abandonedBy !== null && abandonedBy !== owner && !hasSurvived?.(abandonedBy)
 }
 
 /** Decides whether each due task of one instance may run, or may have crashed the previous host. */

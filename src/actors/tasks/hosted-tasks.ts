@@ -234,7 +234,6 @@ export class HostedTasks implements TaskBackend {
     }
   }
 
-  /** Each change rewrites the wake time, so that a merge keeps the key even if the other side has deleted it. */
   changed(id: string, dueAt: number): void {
     if (this.#pass !== undefined) {
       this.#pass.changedIds.add(id)
@@ -252,10 +251,7 @@ export class HostedTasks implements TaskBackend {
 
   // Passes
 
-  /**
-   * Called after `onStart`. It does not wait for the stored wake time, which can be too late after a merge or a
-   * restore.
-   */
+  /** Called after `onStart`. It does not wait for the stored wake time, which can be too late after a restore. */
   started(): void {
     for (const name of this.definitions.keys())
       this.#host.environment.taskHosts.announce(this.#activation.type.name, name, true)

@@ -1,6 +1,6 @@
 import { setLatest } from '../../base/maps.ts'
 import { decodeValue, encodeValue } from '../../calls/protocol/wire.ts'
-import { ChangeWeight, LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
+import { LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import {
   type CrashMark,
   formatPosition,
@@ -55,7 +55,6 @@ export class TaskStore {
     const writes = new WriteBuffer()
     writes.set(key, bytes)
     this.#activation.storage.hasDeleted = true
-    this.#record.noteChange(ChangeWeight.incidental)
     this.#record.addWrites(writes)
     this.#record.save()
   }
@@ -118,7 +117,7 @@ export class TaskStore {
   }
 }
 
-/** A 0.6.0 host writes only numbers. It treats a list as a task that waits after a crash. */
+/** A mark without crashes is a plain number, which is also all that 0.6.0 has stored. */
 function encodeMark(mark: CrashMark | undefined): Buffer {
   if (mark === undefined) return ENTRY
   if (mark.until !== undefined) return encodeValue([mark.startedBy, mark.crashes, mark.until]).bytes

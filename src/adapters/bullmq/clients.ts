@@ -22,7 +22,7 @@ export function clientNode(client: string): string {
 }
 
 /** Checks whether a client's process still exists. */
-export function probeClient(client: string, clock: Clock, signal: AbortSignal): Promise<ProbeResult> {
+function probeClient(client: string, clock: Clock, signal: AbortSignal): Promise<ProbeResult> {
   const [node = '', port] = client.split(' ')
   return probePort(node, Number(port), clock, signal)
 }
@@ -52,13 +52,9 @@ export class ClientMonitor {
     this.#clientsWithJobs = clientsWithJobs
     this.#onExit = onExit
     this.#signal = signal
-    this.checkDisconnected()
-  }
 
-  /** Checks each process that has jobs and is not connected. */
-  checkDisconnected(): void {
-    const connected = new Set([this.#node.name, ...this.#node.nodes()])
-    for (const client of this.#clientsWithJobs()) if (!connected.has(clientNode(client))) this.#startProbing(client)
+    const connected = new Set([node.name, ...node.nodes()])
+    for (const client of clientsWithJobs()) if (!connected.has(clientNode(client))) this.#startProbing(client)
   }
 
   /** Records a request from a client. */

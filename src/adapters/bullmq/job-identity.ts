@@ -1,5 +1,6 @@
-// Two clusters that started separately both number their jobs from 1. Once they connect, the id in a `Job` object can
-// lead to an unrelated job. BullMQ passes only that id to a backend, so the jobs are given a backend that adds the rest.
+// A store that has lost data hands out ids again, as when it was in memory, or was recovered from an old copy. The id in
+// a `Job` object can then lead to an unrelated job. BullMQ passes only that id to a backend, so the jobs are given a
+// backend that adds the rest.
 import type { Job, JobJson, MinimalQueue } from 'bullmq'
 import { hasAutomaticId, type JobIdentity } from './queues/job-ids.ts'
 
@@ -88,7 +89,7 @@ function sendFor<Result>(job: JobWithOriginal, queue: Pick<MinimalQueue, 'backen
 /** Undefined if the id alone names the job: as with Redis, an application can reuse its own id once a job has ended. */
 function identityOf(job: JobWithOriginal): JobIdentity | undefined {
   const original = job[ORIGINAL]
-  // Both sides of a partition create a scheduler's jobs, at different times.
+  // The id of a scheduler's job contains its due time, so it always stands for the same work.
   if (original === undefined || job.id === undefined || job.repeatJobKey) return undefined
   if (!original.wasRead && job.deduplicationId) return undefined
 

@@ -1,13 +1,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
-import { BUILT_IN_STORE, ONLY_FOR_SERVICE } from '../../base/internal-protocol.ts'
+import { ONLY_FOR_SERVICE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
 import type { Service, ServiceClient, Store, StoreOptions } from '../../store/index.ts'
 import { clientId } from './clients.ts'
-import { MergeWatch } from './merge-watch.ts'
-import { Predecessors } from './predecessors.ts'
 import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
@@ -19,8 +17,8 @@ import { WorkerNames } from './worker-names.ts'
 /** Options for the store that holds the queues. */
 export interface QueueStoreOptions {
   /**
-   * A directory in which to persist jobs, so that they survive a full restart. Default: as set by the node's `stores`
-   * option, or else jobs are kept only in memory.
+   * The directory in which jobs are stored. Default: as set by the node's `stores` option, or else the store's default
+   * directory.
    */
   readonly directory?: StoreOptions['directory'] | undefined
   /** The names of the nodes that store the queues. A majority of them must be connected. Default: any node. */
@@ -79,7 +77,6 @@ export class QueueClient {
   readonly #id: string
   readonly #node: TsunagiNode
   readonly #service: ServiceClient
-  readonly #merges: MergeWatch
   readonly #options: QueueStoreOptions
   readonly #storeOptions: StoreOptions
   #pending: UnsentRequest[] = []
@@ -102,7 +99,6 @@ export class QueueClient {
     this.#id = clientId(node)
     this.#node = node
     this.#service = node.service(SERVICE_NAME)
-    this.#merges = new MergeWatch(node, SERVICE_NAME)
     this.#options = options
     const own = withoutUndefined({ directory: options.directory, members: options.members })
     this.#storeOptions = node.withStoreDefaults({ name: STORE_NAME, ...own })
@@ -125,7 +121,7 @@ export class QueueClient {
   }
 
   #openStore(): Store {
-    const options = { ...this.#storeOptions, ...BUILT_IN_STORE, [ONLY_FOR_SERVICE]: SERVICE_NAME }
+    const options = { ...this.#storeOptions, [ONLY_FOR_SERVICE]: SERVICE_NAME }
     if (this.#options.standby !== 'cold' || !options.engine?.keepNone) return this.#node.store(options)
 
     // The application may have opened the store itself.
@@ -135,12 +131,10 @@ export class QueueClient {
 
   #serve(): { service: Service; store: Store } {
     const store = this.#openStore()
-    const isOnServer = store.engine !== 'mesh'
     const host: ServerHost = {
       node: this.#node,
       store,
-      isDurable: isOnServer || store.directory !== undefined,
-      predecessors: isOnServer || store.members.length > 0 ? undefined : new Predecessors(this.#node, SERVICE_NAME),
+      isDurable: store.engine !== 'mesh' || store.directory !== undefined,
       workerNodes: (queueKey) => this.names.workerNodes(queueKey),
       countPausedWorkers: (queueKey) => this.names.countPausedWorkers(queueKey),
     }
@@ -150,7 +144,7 @@ export class QueueClient {
 
   /**
    * Serves the queues, unless other processes were configured with `members`. That means the option was forgotten in
-   * this process, and serving here would create a second set of queues.
+   * this process, and only members should serve.
    */
   async #serveUnlessMembersExist(memberScope: PgScope): Promise<void> {
     await this.#node.discovered().catch(() => {})
@@ -159,7 +153,7 @@ export class QueueClient {
 
     memberScope.once('join', (_group, [member]) => {
       const { logger } = this.#node
-      const advice = 'Set the same `members` in all processes. Jobs added until now are missing from the queues'
+      const advice = 'Set the same `members` in all processes'
       logger.error(
         { members: member?.node },
         `${member?.node} hosts the queues with the \`members\` option, which this process does not set. ${advice}`,
@@ -199,8 +193,7 @@ export class QueueClient {
     const request = JSON.stringify([name, queue, Date.now(), args, worker, job] satisfies QueueRequest)
     checkRequestSize(name, request)
 
-    const submit = (): Promise<QueueReply> => this.#submit(name, request, timeoutMs, worker !== undefined)
-    const [result, message, code] = await (worker === undefined ? submit() : this.#merges.send(submit))
+    const [result, message, code] = await this.#submit(name, request, timeoutMs, worker !== undefined)
     if (typeof message === 'string') throw new QueueError(code as number, message)
     return result as OperationResult<Name>
   }

@@ -11,11 +11,9 @@ import {
   withReplayToken,
 } from '../../store/index.ts'
 import { unchanged } from '../../store/services/reply-wrappers.ts'
-import { ClientMonitor, clientId, clientNode } from './clients.ts'
-import type { Predecessors } from './predecessors.ts'
+import { ClientMonitor, clientNode } from './clients.ts'
 import { QueueMonitor } from './queue-monitor.ts'
 import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
-import { mergeChanges } from './queues/merging.ts'
 import { QueueError, QueueOperation, type RequestContext, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
 import { Queues } from './queues/queues.ts'
@@ -45,12 +43,10 @@ export interface LongPoll {
 /** A client's JSON message: a batch of requests, a long poll, or the id of a poll to cancel. */
 export type QueueMessage = readonly [client: string, content: readonly QueueRequest[] | LongPoll | string]
 
-/** The reply to a request: its result, or an error message with BullMQ's error code. See `MergeWatch` for `isMerging`. */
+/** The reply to a request: its result, or an error message with BullMQ's error code. */
 export type QueueReply =
   | readonly [result: unknown]
-  | readonly [result: null, message: string, code: number | 'ERR_LIMIT', isMerging?: boolean]
-  // The result for a `Job` object whose job is missing. Like a rejection, it can be provisional.
-  | readonly [result: unknown, message: null, code: -1, isMerging: boolean]
+  | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
 
 /** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
 const JOB_COUNT_WARNING = 100_000
@@ -79,8 +75,6 @@ export interface ServerHost {
   readonly store: Store
   /** Whether the jobs are stored in a directory or a server, and so outlive all processes. */
   readonly isDurable: boolean
-  /** Undefined with `members` or a server engine, where two servers can never both commit. */
-  readonly predecessors: Predecessors | undefined
   /** The nodes that run a worker for a queue. */
   workerNodes(queueKey: string): readonly string[]
   countPausedWorkers(queueKey: string): number
@@ -126,7 +120,6 @@ export class QueueServer implements ServiceInstance {
   readonly #waits = new Map<string, () => void>()
   readonly #removeListeners: () => void
   #nextWarningAt = JOB_COUNT_WARNING
-  #isRecorded = false
 
   private constructor(host: ServerHost, state: ServiceState, queues: Queues, context: ServiceContext) {
     const { node } = host
@@ -150,10 +143,6 @@ export class QueueServer implements ServiceInstance {
       node.off('nodedown', onNodeDown)
       serviceHeapBytes.delete(eventBytes)
     }
-
-    // A server without peers records itself only with its first change, so that starting it does not fork the state.
-    if (host.store.status.nodes.length > 1) this.#recordServer()
-    this.#persist()
   }
 
   /** Restores the queues that the previous server stored, and serves them until `signal` aborts. */
@@ -164,7 +153,7 @@ export class QueueServer implements ServiceInstance {
     // Use the monotonic clock, because the wall clock can be changed at any time.
     const queues = new Queues(() => Math.floor(start + clock.now()))
 
-    const predecessor = await runInSlices(queues.restore(state.entries<string>()), signal)
+    await runInSlices(queues.restore(state.entries<string>()), signal)
     const [anyQueue] = queues.all
     if (!host.isDurable && anyQueue === undefined) {
       logger.warn(
@@ -173,12 +162,8 @@ export class QueueServer implements ServiceInstance {
       )
     }
 
-    const isContested = async (): Promise<boolean> =>
-      predecessor !== undefined && (await host.predecessors?.mayBeServing(predecessor, signal)) === true
-    queues.ids.isContested = await isContested()
-
     const server = new QueueServer(host, state, queues, context)
-    server.#maintain(isContested, signal).catch((err) => {
+    server.#maintain(signal).catch((err) => {
       if (!signal.aborted) logger.error({ err }, `the queues stopped removing expired data: ${errorMessage(err)}`)
     })
     return server
@@ -228,26 +213,6 @@ export class QueueServer implements ServiceInstance {
     return stringifyReplies(replies)
   }
 
-  /** Merges the changes of the losing side of a partition, job by job. */
-  *merge(changes: ReadonlyMap<string, Term | undefined>): QueueSteps {
-    const { logger } = this.#node
-    const errors: unknown[] = []
-    const entries = changes as ReadonlyMap<string, string | undefined>
-    const summary = yield* this.#persistEachStep(mergeChanges(this.#queues, entries, (error) => errors.push(error)))
-    this.#clients.checkDisconnected()
-
-    const { added, removed, renamed, updated } = summary
-    if (added + removed + updated > 0) {
-      const counts = `${added} jobs were added, ${updated} updated and ${removed} removed`
-      const ids = renamed === 0 ? '' : `. Both sides had used the same ids, so ${renamed} jobs have new ones`
-      logger.warn({ ...summary }, `the queues were merged after nodes had run apart: ${counts}${ids}`)
-    }
-    if (errors.length > 0) {
-      const [err] = errors
-      logger.error({ err }, `${errors.length} changes to the queues were lost in a merge: ${errorMessage(err)}`)
-    }
-  }
-
   /** Applications upsert their schedulers on every start, so only new schedulers are rejected. */
   #grows([name, queue, , [id]]: QueueRequest): boolean {
     if (name === 'addJobScheduler' && this.#queues.get(queue).schedulers.has(`${id}`)) return false
@@ -267,10 +232,10 @@ export class QueueServer implements ServiceInstance {
 
       // If another job has the id, empty queues give each operation's usual answer for a missing job.
       const queues = job ? new Queues(this.#queues.now) : this.#queues
-      return [run(queues, queue, name, given, requestContext), null, -1, this.#context.isMerging()]
+      return [run(queues, queue, name, given, requestContext)]
     } catch (error) {
       // Fail only this request, not the rest of the batch.
-      if (error instanceof QueueError) return [null, error.message, error.code, this.#context.isMerging()]
+      if (error instanceof QueueError) return [null, error.message, error.code]
       this.#node.logger.error({ err: error, queue }, `${name} failed on the queue ${queue}: ${errorMessage(error)}`)
       return [null, errorMessage(error), -1]
     }
@@ -303,7 +268,6 @@ export class QueueServer implements ServiceInstance {
     queues.saveEvents()
     if (queues.changes.size === 0) return
 
-    if (!this.#isRecorded) this.#recordServer()
     try {
       for (const [key, text] of queues.changes.take()) this.#state.set(key, text)
     } catch (error) {
@@ -311,11 +275,6 @@ export class QueueServer implements ServiceInstance {
       this.#context.restart(error as Error)
       throw error
     }
-  }
-
-  #recordServer(): void {
-    this.#isRecorded = true
-    this.#queues.saveServer(clientId(this.#node))
   }
 
   /** Stores the changes of each step before the next step runs. */
@@ -329,15 +288,13 @@ export class QueueServer implements ServiceInstance {
   }
 
   /** Runs the periodic work until `signal` aborts. */
-  async #maintain(isContested: () => Promise<boolean>, signal: AbortSignal): Promise<never> {
-    const { ids } = this.#queues
+  async #maintain(signal: AbortSignal): Promise<never> {
     for (;;) {
       this.#warnAboutJobCount()
       this.#warnAboutLostEvents()
       this.#monitor.check()
       await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
       await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
-      if (ids.isContested) ids.isContested = await isContested()
     }
   }
 

@@ -1,10 +1,14 @@
 // Opening a store's directory changes its files, so an export works on a copy, and an import needs exclusive use.
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { copyFile, mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
-import { MEMBER_FILE } from '../../engines/embedded/disk/directories.ts'
+import { basename, dirname, join } from 'node:path'
+import { printable } from '../../base/terminal-text.ts'
+import { COPY_FILE, MEMBER_FILE } from '../../engines/embedded/disk/copy-file.ts'
+import { divergedError } from '../../engines/embedded/disk/covering-copy.ts'
+import { readCoveringCopy, writeDetachedCopy } from '../../engines/embedded/disk/detached-copy.ts'
 import { DirectoryLock, Heartbeats } from '../../engines/embedded/disk/directory-lock.ts'
-import { Disk } from '../../engines/embedded/disk/disk.ts'
+import { describeLogDamage } from '../../engines/embedded/disk/disk-repair.ts'
+import { FIRST_FOLDER, folderPaths, inspectFolder } from '../../engines/embedded/disk/folders.ts'
 import { backupError } from '../../store/backup/backup-entry.ts'
 import { storeFolderName } from '../../store/store-defaults.ts'
 
@@ -12,21 +16,46 @@ const MAX_COPY_ATTEMPTS = 5
 
 /** Returns a store's directory. `path` is either a node's `stores.directory`, or the store's own `directory`. */
 export function findStoreDirectory(path: string, store: string): string {
-  return hasData(path) ? path : join(path, storeFolderName(store))
+  return foldersWithData(path).length > 0 ? path : join(path, storeFolderName(store))
 }
 
-/** Copies a store's tables and logs, even while nodes are writing to them. @throws TsunagiError `ERR_BACKUP` */
-export async function copyStoreFiles(directory: string, to: string): Promise<void> {
-  if (!hasData(directory)) throw backupError(`there is no store in ${directory}: check the path and --store`)
+/**
+ * Copies a store's latest data, even while nodes are writing to it. One node can open the copy alone.
+ *
+ * @param scratch the directory of the copy
+ * @throws TsunagiError `ERR_BACKUP`; StoreError `ERR_STORE_SPLIT` if no folder has the writes of all others
+ */
+export async function copyStoreData(directory: string, store: string, scratch: string): Promise<void> {
+  const originals = await copyFolders(directory, scratch)
+  if (originals.size === 0) throw backupError(`there is no store in ${directory}: check the path and --store`)
 
+  const originalOf = (path: string): string => originals.get(path) as string
+  const covering = readCoveringCopy([...originals.keys()])
+  if (covering?.contents.saved === undefined) throw backupError(`the files in ${directory} are damaged or empty`)
+  const { contents, path, rivals } = covering
+  if (rivals.length > 0) {
+    throw divergedError(store, directory, [path, ...rivals].map(originalOf))
+  }
+
+  const isTornEnd = contents.gap === undefined && contents.invalid?.isIncomplete
+  const damage = isTornEnd ? undefined : describeLogDamage(originalOf(path), contents)
+  if (damage !== undefined) process.stderr.write(`${printable(damage)}. The export lacks the later writes\n`)
+
+  await rm(scratch, { recursive: true })
+  await writeDetachedCopy(scratch, covering.contents.saved)
+}
+
+/** Returns the original of each copied folder. */
+async function copyFolders(directory: string, scratch: string): Promise<Map<string, string>> {
   for (let attempt = 1; ; attempt++) {
     try {
-      for (const folder of processFolders(directory)) await copyFolder(join(directory, folder), join(to, folder))
-      return
+      const originals = new Map(foldersWithData(directory).map((path, i) => [join(scratch, `${i}`), path]))
+      for (const [copy, original] of originals) await copyFolder(original, copy)
+      return originals
     } catch (error) {
       // Compaction has replaced a file since it was listed.
       if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || attempt === MAX_COPY_ATTEMPTS) throw error
-      await rm(to, { recursive: true, force: true })
+      await rm(scratch, { recursive: true, force: true })
     }
   }
 }
@@ -34,7 +63,8 @@ export async function copyStoreFiles(directory: string, to: string): Promise<voi
 async function copyFolder(from: string, to: string): Promise<void> {
   await mkdir(to, { recursive: true, mode: 0o700 })
   for (const name of readdirSync(from)) {
-    if (/^\d+\.(table|log)$/.test(name)) await copyFile(join(from, name), join(to, name), constants.COPYFILE_FICLONE)
+    const isData = name === COPY_FILE || /^\d+\.(table|log)$/.test(name)
+    if (isData) await copyFile(join(from, name), join(to, name), constants.COPYFILE_FICLONE)
   }
 }
 
@@ -44,18 +74,15 @@ export function checkDirectoryIsFree(directory: string, store: string): void {
     throw backupError(`${directory} belongs to a member: import into a running node or a new directory`)
   }
 
-  for (const folder of processFolders(directory)) {
-    const taken = DirectoryLock.take(join(directory, folder), store, new Heartbeats())
+  for (const folder of folderPaths(directory).filter((path) => existsSync(path))) {
+    const taken = DirectoryLock.take(folder, store, new Heartbeats())
     if (taken instanceof DirectoryLock) taken.release()
     else throw backupError(`${directory} is in use by ${taken.process}: stop that process, or import into its node`)
   }
 }
 
-function hasData(directory: string): boolean {
-  return processFolders(directory).some((folder) => Disk.hasData(join(directory, folder)))
-}
-
-/** The relative paths in which the processes that share a directory keep their files. See `Directories`. */
-function processFolders(directory: string): string[] {
-  return existsSync(directory) ? ['.', ...readdirSync(directory).filter((name) => /^process-\d+$/.test(name))] : []
+/** The first folder is the directory itself, so {@link FIRST_FOLDER} selects it without the others. */
+function foldersWithData(directory: string): string[] {
+  const paths = basename(directory) === FIRST_FOLDER ? [dirname(directory)] : folderPaths(directory)
+  return paths.filter((path) => inspectFolder(path).hasData)
 }

@@ -16,7 +16,7 @@ import type { StoreDefaults } from '../../store/store-defaults.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
 import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
 import { UsageError } from '../usage-error.ts'
-import { checkDirectoryIsFree, copyStoreFiles, findStoreDirectory } from './store-directory.ts'
+import { checkDirectoryIsFree, copyStoreData, findStoreDirectory } from './store-directory.ts'
 
 export const REDIS_URL = /^rediss?:/
 
@@ -57,6 +57,10 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
   const { as: name, scratch, store, timeout } = options
   checkTargetOptions(target, options)
 
+  if (target.startsWith('memory:')) {
+    throw new UsageError('memory: holds no data outside a node', 'Give the name of a running node instead')
+  }
+
   // A node name has no colon before its `@`.
   if (!/^[^@]*:/.test(target)) {
     return await withCliNode(
@@ -80,7 +84,7 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
   }
 
   try {
-    await copyStoreFiles(directory, scratch)
+    await copyStoreData(directory, store, scratch)
     return await open(directory, scratch)
   } finally {
     await rm(scratch, { recursive: true, force: true })

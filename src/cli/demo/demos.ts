@@ -7,6 +7,7 @@ const NATSU = 'natsu@127.0.0.1'
 const AKI = 'aki@127.0.0.1'
 const FUYU = 'fuyu@127.0.0.1'
 const SEASONS = [HARU, NATSU, AKI]
+const DEFINE_SUM = "store.define('sum', (a, b) => a + b)"
 
 /** `tsunagi demo`. Each step waits for the events it describes, and throws if they do not happen. */
 export class ClusterDemo {
@@ -89,7 +90,7 @@ export class ClusterDemo {
     await this.#runner.step(
       'store',
       'The nodes share values: a missing one is computed once',
-      ["store.get('forecast', () => 'sunny')", "store.call('sum', [1, 4], () => (a, b) => a + b)"],
+      ["store.get('forecast', () => 'sunny')", DEFINE_SUM],
       'Clustorage',
     )
     await Promise.all([haru, natsu, aki].map((it) => it.ask({ do: 'open-store', nodes: SEASONS })))
@@ -97,10 +98,8 @@ export class ClusterDemo {
       const { isNew, value } = await member.ask({ do: 'get', key: 'forecast', term: '<<"sunny">>' })
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
     }
-    for (const member of [haru, natsu, aki]) {
-      const { isNew, value } = await member.ask({ do: 'sum', term: '[1,4]' })
-      output.node(member.name, `call('sum', [1, 4]) -> ${value}${isNew ? ', defined here' : ''}`)
-    }
+    await defineSum(this.#runner, haru)
+    for (const member of [natsu, aki]) await runSum(this.#runner, member, 1, 4)
   }
 
   async #recover(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<MemberProcess> {
@@ -160,6 +159,18 @@ export class ClusterDemo {
   }
 }
 
+async function defineSum({ output }: DemoRunner, member: MemberProcess): Promise<void> {
+  const { value } = await member.ask({ do: 'define-sum' })
+  output.node(member.name, `define('sum') -> ${value}`)
+}
+
+/** Runs the stored function, and checks its result. */
+async function runSum({ output }: DemoRunner, member: MemberProcess, a: number, b: number): Promise<void> {
+  const { value } = await member.ask({ do: 'sum', args: [a, b] })
+  if (value !== String(a + b)) throw new Error(`sum on ${member.name}: expected ${a + b}, got ${value}`)
+  output.node(member.name, `run('sum', [${a}, ${b}]) -> ${value}`)
+}
+
 /** The last temperatures that a node has received: `haru 21.4 °C, natsu 19.8 °C`. */
 export function temperatures(member: MemberProcess): string {
   const sorted = [...member.temperatures].sort(([a], [b]) => SEASONS.indexOf(a) - SEASONS.indexOf(b))
@@ -205,16 +216,15 @@ export class StoreDemo {
     await this.#get(app1, false)
     await this.#get(app3, false)
 
-    await runner.step('call', "store.call('sum', [1, 4], () => (a, b) => a + b)", [
-      'Each node gets the source of the function and runs it locally.',
-    ])
-    await this.#sum(app3, '[1,4]', '5', true)
-    await this.#sum(app1, '[31,82]', '113', false)
+    await runner.step('call', DEFINE_SUM, ['Each node gets the source of the function and runs it locally.'])
+    await defineSum(runner, app3)
+    await runSum(runner, app2, 1, 4)
+    await runSum(runner, app1, 31, 82)
 
     await runner.step('late', 'A fourth node joins later', ['It gets all values before it is ready.'])
     const app4 = await this.#start(APP4)
     await this.#get(app4, false)
-    await this.#sum(app4, '[2,3]', '5', false)
+    await runSum(runner, app4, 2, 3)
 
     await this.#killLoader(app1, [app2, app3, app4])
   }
@@ -239,7 +249,7 @@ export class StoreDemo {
     output.node(APP3, `put('more', 1) -> ${refusal.replace(/^.*?: /, '')}`)
 
     await this.#runner.step('heal', 'app1 is restarted', [
-      'It has lost its values, and gets them from the other nodes.',
+      'The demo keeps its stores in memory, so app1 gets the values from the other nodes.',
     ])
 
     const restarted = await this.#start(APP1)
@@ -263,19 +273,10 @@ export class StoreDemo {
 
   async #get(member: MemberProcess, isNew: boolean): Promise<void> {
     const result = await member.ask({ do: 'get', key: 'hello', term: 'world' })
-    this.#check(member, "get('hello')", result, { value: 'world', isNew })
-  }
-
-  async #sum(member: MemberProcess, args: string, value: string, isNew: boolean): Promise<void> {
-    const result = await member.ask({ do: 'sum', term: args })
-    this.#check(member, `call('sum', ${args})`, result, { value, isNew })
-  }
-
-  #check({ name }: MemberProcess, call: string, result: StoreResult, expected: StoreResult): void {
+    const expected: StoreResult = { value: 'world', isNew }
     if (result.value !== expected.value || result.isNew !== expected.isNew) {
-      throw new Error(`${call} on ${name}: expected ${JSON.stringify(expected)}, got ${JSON.stringify(result)}`)
+      throw new Error(`get on ${member.name}: expected ${JSON.stringify(expected)}, got ${JSON.stringify(result)}`)
     }
-    const origin = call.startsWith('call') ? ', defined here' : ', computed here'
-    this.#runner.output.node(name, `${call} -> ${result.value}${result.isNew ? origin : ''}`)
+    this.#runner.output.node(member.name, `get('hello') -> ${result.value}${result.isNew ? ', computed here' : ''}`)
   }
 }

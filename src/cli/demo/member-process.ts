@@ -15,8 +15,9 @@ export type MemberRequest =
   | { readonly do: 'get'; readonly key: string; readonly term: string }
   | { readonly do: 'wait-for-value'; readonly key: string }
   | { readonly do: 'put'; readonly key: string; readonly term: string }
-  /** Call a function of the store, and define it if it does not exist. */
-  | { readonly do: 'sum'; readonly term: string }
+  | { readonly do: 'define-sum' }
+  /** Run the function that `define-sum` has stored. */
+  | { readonly do: 'sum'; readonly args: readonly number[] }
 
 /** A message from a node of the demo. */
 export type MemberReport =
@@ -35,7 +36,7 @@ export type MemberReport =
 export interface StoreResult {
   /** A term in Erlang syntax. */
   readonly value: string
-  /** Whether the value was computed, or the function defined, by this request. */
+  /** Whether the value was computed by this request. */
   readonly isNew: boolean
 }
 

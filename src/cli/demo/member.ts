@@ -5,7 +5,6 @@ import { localEpmd } from '../../cluster/strategies/epmd.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
 import { startNode, type TsunagiNode } from '../../start/tsunagi.ts'
-import { mesh } from '../../store/index.ts'
 import { describeFailure } from '../failure.ts'
 import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
 
@@ -29,7 +28,7 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
     epmd: { port: Number(epmdPort) },
     logger: silentLogger,
     // TSUNAGI_STORE may name a real database.
-    stores: { engine: mesh() },
+    stores: 'memory:',
     ...(dashboardPort !== undefined && { dashboard: { port: Number(dashboardPort), actions: true } }),
   })
   node.on('nodeup', (other) => send({ type: 'nodeup', node: other }))
@@ -120,7 +119,7 @@ async function run(node: TsunagiNode, request: MemberRequest): Promise<StoreResu
   return { value: print(result), isNew }
 }
 
-/** @param create marks a value or function as created by this request */
+/** @param create marks a value as created by this request */
 async function handleRequest(node: TsunagiNode, request: MemberRequest, create: <T>(value: T) => T): Promise<Term> {
   switch (request.do) {
     case 'open-shop':
@@ -142,10 +141,11 @@ async function handleRequest(node: TsunagiNode, request: MemberRequest, create: 
     }
     case 'get':
       return await node.store().get(request.key, () => create(parse(request.term)), wait)
-    case 'sum': {
-      const args = parse(request.term) as unknown as never
-      return await node.store().call('sum', args, () => create((a: number, b: number) => a + b), wait)
-    }
+    case 'define-sum':
+      await node.store().define('sum', (a: number, b: number) => a + b, wait)
+      return atom('ok')
+    case 'sum':
+      return (await node.store().run('sum', request.args, wait)) as number
     case 'put':
       // Shorter than `STEP_TIMEOUT_MS`, because one step of the demo expects this write to fail.
       await node.store().put(request.key, parse(request.term), { timeout: 20_000 })

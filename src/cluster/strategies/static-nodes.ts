@@ -1,4 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
+import { groupByHost } from '../../node/bootstrap.ts'
 import { parseFoundNode } from '../answer.ts'
 import type { PullStrategy } from '../strategy.ts'
 
@@ -14,5 +15,13 @@ import type { PullStrategy } from '../strategy.ts'
 export function staticNodes(nodes: readonly string[]): PullStrategy {
   if (!Array.isArray(nodes)) throw new OptionError('nodes', nodes, 'a list of node names')
   const found = nodes.map((node: unknown, i) => parseFoundNode(node, `nodes[${i}]`))
-  return { name: 'staticNodes', discover: () => found }
+  const hosts = groupByHost(found.map(({ name }) => name))
+  return {
+    name: 'staticNodes',
+    source: { kind: 'list' },
+    discover({ bootstrap }) {
+      bootstrap?.reportHosts(hosts)
+      return found
+    },
+  }
 }

@@ -15,7 +15,7 @@ export class RivalCheck {
   readonly description: string
   readonly needsQuorum = false
   /** Names the rival that the store is waiting for, and the way out. */
-  bootstrapProblem: string | undefined
+  problem: string | undefined
   readonly #session: Session
   readonly #timer: Timer
   #state: 'checking' | 'failing' | 'passed' = 'checking'
@@ -51,7 +51,7 @@ export class RivalCheck {
         throw error
       })
       signal.throwIfAborted()
-      this.bootstrapProblem = this.#report(rival)
+      this.problem = this.#report(rival)
       if (rival === undefined) break
       await pause(context.options.heartbeat, context.clock, signal)
     }
@@ -68,10 +68,10 @@ export class RivalCheck {
     const { context, signal } = this.#session
     const opened = deferred()
     const stop = internalsOf(context.host).versionGate.wait(opened.resolve, (problem) => {
-      this.bootstrapProblem = problem
+      this.problem = problem
     })
     await abortable(opened.promise, signal).finally(stop)
-    this.bootstrapProblem = undefined
+    this.problem = undefined
   }
 
   async #findOnServer(): Promise<ListedNode | undefined> {

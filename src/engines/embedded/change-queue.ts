@@ -1,22 +1,16 @@
-import { isSizeKey } from './replication/log/side-size.ts'
-import type { TableChange, TableConflict, TableEvent } from './replication/log/table.ts'
+import { isSizeKey } from './replication/log/size-records.ts'
+import type { TableChange, TableEvent } from './replication/log/table.ts'
 
 /** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
 const EMPTY_STEP_COST = 50
 
-/** Receives changes from a {@link ChangeQueue}. */
-export interface ChangeListener {
-  change(change: TableChange): void
-  conflict(conflict: TableConflict): void
-}
-
 /** Delivers changes in order. Delivery is immediate, except that a snapshot's changes are spread over several turns. */
 export class ChangeQueue {
-  readonly #listener: ChangeListener
+  readonly #listener: (change: TableChange) => void
   readonly #queue: TableEvent[] = []
   #next = 0
 
-  constructor(listener: ChangeListener) {
+  constructor(listener: (change: TableChange) => void) {
     this.#listener = listener
   }
 
@@ -25,7 +19,7 @@ export class ChangeQueue {
   }
 
   add(event: TableEvent): void {
-    if (this.isEmpty && event.kind !== 'replaced') this.#deliver(event)
+    if (this.isEmpty && event.kind !== 'replaced') this.#deliverChange(event.change)
     else this.#queue.push(event)
   }
 
@@ -40,7 +34,7 @@ export class ChangeQueue {
           if (value !== undefined) this.#deliverChange(value)
           continue
         }
-      } else this.#deliver(event)
+      } else this.#deliverChange(event.change)
 
       left--
       this.#next++
@@ -51,12 +45,7 @@ export class ChangeQueue {
     this.#next = 0
   }
 
-  #deliver(event: Exclude<TableEvent, { kind: 'replaced' }>): void {
-    if (event.kind === 'change') this.#deliverChange(event.change)
-    else this.#listener.conflict(event.conflict)
-  }
-
   #deliverChange(change: TableChange): void {
-    if (!isSizeKey(change.key)) this.#listener.change(change)
+    if (!isSizeKey(change.key)) this.#listener(change)
   }
 }

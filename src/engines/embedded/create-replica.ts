@@ -1,14 +1,11 @@
-import { randomInt, randomUUID } from 'node:crypto'
+import { randomBytes } from 'node:crypto'
 import { OptionError } from '../../base/errors.ts'
+import { machineId, programName, userId } from '../../base/os-process.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { isGuarded } from './admission.ts'
-import type { ReplicaOptions } from './replication/log/actions.ts'
-import type { DataSources } from './replication/open/leadership-guard.ts'
-import { OpenReplica } from './replication/open/open-replica.ts'
 import { VoterReplica } from './replication/raft/voter-replica.ts'
-import type { Replica } from './replication/replica/replica.ts'
 
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */
@@ -16,21 +13,24 @@ const NO_LOG = { entries: 0, bytes: 0 }
 const MIN_COMPARED_BYTES = 256 * 1024
 
 /** Creates the replica that a store's options describe. @throws OptionError */
-export function createReplica(context: EngineContext, reader: ValueReader, sources: DataSources): Replica {
+export function createReplica(context: EngineContext, reader: ValueReader): VoterReplica {
   checkOptions(context)
-  const { clock, host, options, trusts, wallClock } = context
+  const { clock, host, options, wallClock } = context
   const { storeRequests, storeRequestBytes, storeLeases } = internalsOf(host).limits
   const { maxEntries, maxBytes } = options
-  const wall = Math.floor(wallClock())
-  const replicaOptions: ReplicaOptions = {
+  return new VoterReplica({
     self: host.name,
-    client: `${host.name}#${randomUUID()}`,
+    client: `${host.name}#${randomBytes(8).toString('hex')}`,
+    members: options.members,
+    profile: { machine: machineId(), user: userId(), program: programName().slice(0, 255) },
+    openedAt: Math.max(0, Math.floor(wallClock())),
+    isGuest: options.isGuest,
     loader: options.loader,
     lag: options.lag,
     heartbeat: options.heartbeat,
     lease: options.lease,
     wallOffset: () => wallClock() - clock.now(),
-    durable: options.directory !== undefined && options.members?.includes(host.name) !== false,
+    durable: options.directory !== undefined,
     bounds: options.keep === 'used' ? NO_LOG : LOG_BOUNDS,
     limits: { requests: storeRequests, requestBytes: storeRequestBytes, leases: storeLeases },
     reader,
@@ -43,13 +43,7 @@ export function createReplica(context: EngineContext, reader: ValueReader, sourc
             isExempt: (key) => isGuarded(context, key),
           },
     minComparedBytes: MIN_COMPARED_BYTES,
-    trusts: (key, peer) => !isGuarded(context, key) || trusts?.(peer) !== false,
-    // The random part makes it unique even if the clock was set back.
-    incarnation: Math.max(1, wall) * 1024 + randomInt(1024),
-  }
-  return options.members === undefined
-    ? new OpenReplica({ ...replicaOptions, openedAt: Math.max(0, wall), sources })
-    : new VoterReplica({ ...replicaOptions, members: options.members })
+  })
 }
 
 function checkOptions({ host, options }: EngineContext): void {

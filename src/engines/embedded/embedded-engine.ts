@@ -20,6 +20,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
+import type { StoreError } from '../../store/engine/store-error.ts'
 import { ValueDecoder } from '../../store/engine/stored-entry.ts'
 import type { Version } from '../../store/engine/version.ts'
 import { toFencingToken } from '../../store/engine/version.ts'
@@ -29,19 +30,23 @@ import { ChangeQueue } from './change-queue.ts'
 import { createReplica } from './create-replica.ts'
 import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
-import { logFullTransfer, logRewind } from './full-transfer.ts'
+import { logFullTransfer } from './full-transfer.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { logLoaderChange } from './loader-change.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
+import { closeOnExit, resignOnSigterm } from './process-end.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
 import type { ReplicaAction } from './replication/log/actions.ts'
+import type { Configuration } from './replication/log/configuration.ts'
+import { CLEAR_MARKER } from './replication/log/log.ts'
 import type { ReplicaMessage, Request } from './replication/log/messages.ts'
-import { withoutSizeRecords } from './replication/log/side-size.ts'
-import { CLEAR_MARKER } from './replication/replica/compute-leases.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import { withoutSizeRecords } from './replication/log/size-records.ts'
+import type { VoterReplica } from './replication/raft/voter-replica.ts'
 import { warnIfClockStands } from './standing-clock.ts'
+import { StoreFounder } from './store-founder.ts'
+import { logYield, splitError } from './two-histories.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
 /** The engine has no options, so all callers share one factory. */
@@ -51,7 +56,6 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
     loader: true,
     members: true,
     disk: true,
-    conflicts: true,
   }),
   limits: true,
   keep: true,
@@ -60,7 +64,7 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
 
 /**
  * The default engine. It replicates over the existing connections between nodes and needs no external service. One
- * node, the loader, orders all writes. `docs/guarantees/stores.md` has the guarantees with and without `members`.
+ * node, the loader, orders all writes. `docs/guarantees/stores.md` has its guarantees.
  */
 export function mesh(): EngineFactory {
   return factory
@@ -68,8 +72,6 @@ export function mesh(): EngineFactory {
 
 /** Maximum number of snapshot changes delivered per event loop turn. */
 const CHANGES_PER_TURN = 2000
-/** Undelivered changes keep a released table in memory, so they must outpace the snapshot that replaces it. */
-const RELEASED_CHANGES_PER_TURN = 30_000
 /** A process is idle if it uses less than this fraction of one core. */
 const IDLE_CPU_FRACTION = 0.1
 
@@ -80,9 +82,9 @@ const IDLE_CPU_FRACTION = 0.1
 export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly description: string
   readonly needsQuorum: boolean
-  hasMergeableWrites = false
   readonly #context: EngineContext
-  readonly #replica: Replica
+  readonly #replica: VoterReplica
+  readonly #founder: StoreFounder
   readonly #lifecycle: StoreLifecycle
   readonly #channel: PeerChannel
   /** Undefined without the `directory` option. */
@@ -96,9 +98,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #waiters: ReadyWaiters
   readonly #capacity: Capacity
   readonly #quota: DiskQuota
-  readonly #unregister: () => void
+  readonly #unregister: readonly (() => void)[]
   #stopWaitingForGate: (() => void) | undefined
   #isFlushDue = false
+  #hasSaidBye = false
+  #configuration: Configuration | undefined
   /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
   #timer: Timer | undefined
@@ -125,22 +129,16 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
     const rules = options.keep === 'used' ? { isExempt, canDrop } : undefined
     const reader = new ValueDecoder(context.terms, context.clock, rules)
-    const replica = createReplica(context, reader, {
-      awaitsPeers: (since) => this.#lifecycle.awaitsPeers(since),
-      bootstrapProblem: () => this.#lifecycle.findBootstrapProblem(),
-      awaitsDirectories: (orphanedAt) => this.#storage?.awaitsDirectories(orphanedAt) === true,
-    })
+    const replica = createReplica(context, reader)
     this.#replica = replica
     this.#admission = new Admission(context, reader)
-    this.#changes = new ChangeQueue({
-      change: (change) => observer.change?.(change),
-      conflict: (conflict) => observer.conflict?.(conflict),
-    })
+    this.#changes = new ChangeQueue((change) => observer.change?.(change))
 
     this.#lifecycle = new StoreLifecycle(replica, this.#lifecycleHost(), context.clock.now())
     this.#waiters = new ReadyWaiters(context, this.#lifecycle, replica)
     this.#channel = new PeerChannel(context, replica, {
       handle: (event) => this.#handle(event),
+      checkLock: () => this.#storage?.checkLock(),
       wasPaused: () => this.#pauses.wasRecentlyPaused(context.clock.now()),
       received: (peer, message) => this.#receive(peer, message),
       noticeReceived: (peer, kind, notice) =>
@@ -165,16 +163,25 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       isLoading: () => this.#storage?.isLoading === true,
     })
 
+    this.#founder = new StoreFounder(context, replica, this.#lifecycle, {
+      handle: (event) => this.#handle(event),
+      diskObstacle: () => this.#storage?.foundingObstacle,
+    })
+
     try {
       this.#open()
     } catch (error) {
+      this.#founder.close()
       this.#capacity.close()
       this.#channel.close()
       throw error
     }
 
     internalsOf(host).readiness.add(this)
-    this.#unregister = this.#joinShutdown()
+    this.#unregister = [
+      this.#joinShutdown(),
+      closeOnExit({ closeNow: () => this.#closeReplica(), flushLinks: () => this.#channel.flushBeforeExit() }),
+    ]
   }
 
   get hasCaughtUp(): boolean {
@@ -185,8 +192,19 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#lifecycle.awaited
   }
 
-  get bootstrapProblem(): string | undefined {
-    return this.#replica.bootstrapProblem
+  get problem(): string | undefined {
+    const { options, split } = this.#replica
+    const isNeeded = !this.needsQuorum && options.cache === undefined && !this.hasCaughtUp
+    return split ?? (isNeeded ? this.#lifecycle.missing : undefined)
+  }
+
+  get failure(): StoreError | undefined {
+    const { split } = this.#replica
+    return split === undefined ? undefined : splitError(this.#context.name, split, this.#storage?.splitRemedy)
+  }
+
+  get lastFence(): number {
+    return toFencingToken(this.#replica.table.lastApplied)
   }
 
   /** If the store has no loader, all members stay ready, so that they can still serve reads. */
@@ -199,7 +217,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   get hasData(): boolean {
-    return this.opening === undefined && this.#lifecycle.isReady
+    // A write can complete before this node's promotion, and its caller may then read synchronously.
+    return this.opening === undefined && this.#changes.isEmpty && (this.#replica.isCurrent || this.#replica.ready)
   }
 
   get isCurrent(): boolean {
@@ -207,19 +226,24 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   read(key: string): Entry | undefined {
-    return this.#replica.read(key)
+    return this.#isHidden ? undefined : this.#replica.read(key)
   }
 
   peek(key: string): Entry | undefined {
-    return this.#replica.table.read(key)
+    return this.#isHidden ? undefined : this.#replica.table.read(key)
   }
 
   entries(): Iterable<readonly [string, Entry]> {
-    return withoutSizeRecords(this.#replica.table.entries())
+    return this.#isHidden ? [] : withoutSizeRecords(this.#replica.table.entries())
   }
 
   get opening(): StoreEngine['opening'] {
     return this.#lifecycle.phase === 'opening' ? this.#waiters.opened : undefined
+  }
+
+  /** The data may be another cluster's, or belongs to a history that the store has not continued. */
+  get #isHidden(): boolean {
+    return this.#replica.holdReason !== undefined || this.#replica.split !== undefined
   }
 
   get #isClosed(): boolean {
@@ -264,7 +288,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       await this.#admission.admitOwn(command)
       this.#checkOpen()
     }
-    return await this.#calls.submit(writes, options)
+    return await this.#calls.submit(writes, options, undefined, command.kind === 'put' && command.isComputed)
   }
 
   /** It is not `async`, because that would let a later `submit` resolve first. */
@@ -283,25 +307,25 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return (await this.submit({ kind: 'delete', key: CLEAR_MARKER + namespace }, options)).version
   }
 
-  /** Tokens start with the epoch, which only the loader can raise. On other nodes, this method does nothing. */
+  /** Only the loader can raise the fence base. On other nodes, this method does nothing. */
   async raiseFence(floor: number): Promise<void> {
     await this.ready()
     const replica = this.#replica
-    const epoch = Math.floor(floor / toFencingToken({ epoch: 1, sequence: 0 }))
-    if (replica.acceptsWrites && replica.leaderTerm.epoch <= epoch) this.#handle(() => replica.startTerm(epoch))
+    if (replica.acceptsWrites) this.#handle(() => replica.raiseFence(floor))
     await this.ready()
   }
 
   status(): EngineStatus {
-    const { leader, leaderTerm, table, nodes } = this.#replica
+    const { leader, table, nodes } = this.#replica
     const role = this.opening === undefined ? this.#replica.role : 'joining'
     const isClosed = this.#isClosed
     return {
       role: isClosed ? 'closed' : role,
       loader: isClosed ? undefined : leader,
-      epoch: leaderTerm.epoch,
+      epoch: Math.max(this.#replica.leaderTerm.epoch, table.lastApplied.epoch),
       sequence: table.lastApplied.sequence,
-      nodes: isClosed ? [] : [this.#context.host.name, ...nodes],
+      // The `exit` event closes the replica first, and `announceCleanExit` must still see which nodes have the data.
+      nodes: isClosed && this.#closing !== undefined ? [] : [this.#context.host.name, ...nodes],
       size: table.size,
       bytes: table.bytes,
       missing: isClosed ? undefined : this.#lifecycle.missing,
@@ -317,29 +341,44 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   async #close(): Promise<void> {
     const { clock, host } = this.#context
-    this.#unregister()
     this.#stopWaitingForGate?.()
     internalsOf(host).readiness.delete(this)
-    const now = clock.now()
-    this.#lifecycle.close(now, now + internalsOf(host).shutdown.confirmMs)
+    this.#lifecycle.close(clock.now(), internalsOf(host).shutdown.confirmMs)
     if (!this.#isClosed) {
+      this.#executeActions()
       this.#scheduleTick(0)
       await this.#waiters.closed()
     }
 
+    if (!this.#hasSaidBye) this.#replica.flush(clock.now())
+    this.#closeReplica()
+    for (const unregister of this.#unregister) unregister()
+    this.#founder.close()
+    this.#fakeClockCheck?.cancel()
+    this.#capacity.close()
+    this.#quota.close()
+    this.#channel.close()
+    await this.#storage?.close()
+  }
+
+  /** Ends this incarnation for good, and only then says `bye`, which its peers take as proof of that. Idempotent. */
+  #closeReplica(): void {
+    if (this.#hasSaidBye) return
+    this.#hasSaidBye = true
+    this.#lifecycle.abort()
     this.#timer?.cancel()
-    this.#replica.flush(clock.now())
+    resignOnSigterm(this.#resign, false)
     this.#replica.close()
     this.#executeActions()
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
-    this.#waiters.check()
-    this.#fakeClockCheck?.cancel()
-    this.#capacity.close()
-    this.#quota.close()
     this.#readIndex.close(this.#closedError())
-    this.#channel.close()
-    await this.#storage?.close()
+    this.#waiters.check()
+  }
+
+  readonly #resign = (): Promise<void> => {
+    this.#handle(() => this.#replica.resign())
+    return this.#waiters.until(() => !this.#replica.isHandingOver)
   }
 
   /** Opens the directory, if any, once the node has found no incompatible peer. */
@@ -347,9 +386,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const { clock, host } = this.#context
     const { versionGate } = internalsOf(host)
     const open = (isLate: boolean): void => (this.#storage === undefined ? this.#join() : this.#storage.open(isLate))
-    // Such a store has no files to change, and waits for the same peers before it leads.
-    const waitsAnyway = this.#storage === undefined && !this.needsQuorum
-    if (waitsAnyway || versionGate.isOpen) return open(false)
+    // A store in memory has no files to change, and waits for the same peers before it is founded.
+    if (this.#storage === undefined || versionGate.isOpen) return open(false)
 
     this.#stopWaitingForGate = versionGate.wait(
       () => open(true),
@@ -382,7 +420,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   #lifecycleHost(): LifecycleHost {
-    const { clock: nodeClock, clusters, initialDiscovery, shutdown, versionGate } = internalsOf(this.#context.host)
+    const { clock: nodeClock, initialDiscovery, shutdown } = internalsOf(this.#context.host)
     const { clock } = this.#context
     // The clocks differ only in tests: see `FakeTime.heartbeats`.
     const toNodeTime = (time: number): number => (clock === nodeClock ? time : time - clock.now() + nodeClock.now())
@@ -391,10 +429,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       peers: internalsOf(this.#context.host),
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
-      bootstrap: initialDiscovery.bootstrap,
-      startProblem: () => versionGate.problem ?? clusters.namingProblem,
       openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#wake),
-      announceClose: () => this.#storage?.announceClose(),
+      isCutOff: () => initialDiscovery.bootstrap.isCutOff,
     }
   }
 
@@ -441,24 +477,34 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #flush = (): void => {
     this.#isFlushDue = false
     if (this.#isClosed) return
-    this.#changes.deliver(this.#replica.outdated.isReleased ? RELEASED_CHANGES_PER_TURN : CHANGES_PER_TURN)
+    this.#changes.deliver(CHANGES_PER_TURN)
     const now = this.#context.clock.now()
     this.#pauses.tick(now)
+    this.#storage?.checkLock()
     this.#lifecycle.advance(now)
+    this.#founder.update()
     this.#replica.flush(now)
     this.#executeActions()
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
-    if (this.#changes.isEmpty) this.#storage?.changesDelivered()
     this.#capacity.turnEnded()
     this.#calls.keepProcessAlive()
     this.#waiters.check(!this.#changes.isEmpty)
+    if (this.#replica.voters.configuration !== this.#configuration) this.#votersChanged()
+  }
+
+  #votersChanged(): void {
+    const { copy, hasVote, options, peers, voters } = this.#replica
+    this.#configuration = voters.configuration
+    const isElsewhere = [...peers.values()].some((peer) => peer.profile.user !== options.profile.user)
+    const canMove = hasVote && !voters.configuration?.isFixed && !copy.isLeaving && !this.#isClosed
+    resignOnSigterm(this.#resign, canMove && isElsewhere)
   }
 
   #scheduleTick(delay: number): void {
     this.#timer?.cancel()
     const tick = (): void => this.#handle((now) => this.#tickRegularly(now, delay === 0))
-    this.#timer = this.#context.clock.after(delay, tick, { keepAlive: this.#lifecycle.phase === 'sealed' })
+    this.#timer = this.#context.clock.after(delay, tick, { keepAlive: this.#lifecycle.phase === 'closing' })
   }
 
   #tickRegularly(now: number, isFirst = false): void {
@@ -469,9 +515,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#fetcher.tick(now)
     this.#capacity.tick(now)
     this.#quota.update()
+    this.#votersChanged()
     const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
     const next = this.#replica.ticks.tick(now, isQuiet, this.#replica.acceptsWrites)
-    this.#scheduleTick(isFirst ? Math.min(this.#lifecycle.deadlines.connect, next) : next)
+    this.#scheduleTick(next)
   }
 
   /**
@@ -507,13 +554,16 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   #tick(now: number): void {
-    this.#lifecycle.tick(now, internalsOf(this.#context.host).isAlone)
+    this.#lifecycle.tick(now)
+    this.#storage?.tick(now)
   }
 
   #receive(peer: string, message: ReplicaMessage): void {
     if (message.kind === 'value-request') return this.#fetcher.answer(peer, message)
     if (message.kind === 'value-answer') return this.#fetcher.answerReceived(peer, message)
-    if (isReadMessage(message)) return this.#handle(() => this.#readIndex.receive(peer, message))
+    if (isReadMessage(message)) return this.#handle((now) => this.#readIndex.receive(peer, message, now))
+    // A frozen process must not greet anyone with the id of a directory that it has lost.
+    if (message.kind === 'hello') this.#storage?.checkLock()
 
     this.#hasReceived = true
     this.#handle((now) => {
@@ -560,7 +610,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'save':
         return this.#storage?.add(action)
       case 'settled':
-        this.hasMergeableWrites = !this.needsQuorum
         return this.#calls.settled(action.request, action.outcome, action.written)
       case 'refused':
         return this.#calls.refused(action.request, action)
@@ -572,25 +621,35 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         this.#fetcher.changed(action.change.key)
         return this.#changes.add(action)
       case 'replaced':
-      case 'conflict':
         return this.#changes.add(action)
       case 'leader':
         logLoaderChange(this.#context, action)
-        if (action.name === this.#context.host.name) this.#storage?.warnIfEmpty()
+        this.#quota.update()
         return this.#context.observer.loader?.(action.name)
       case 'wake':
         return this.#wakeAfter(action.delay)
       case 'full-transfer':
         return logFullTransfer(this.#context, action, this.#replica.table.bytes)
-      case 'rewound':
-        return logRewind(this.#context, action.leader)
+      case 'founded':
+        return this.#storage?.founded()
+      case 'yielded':
+        return logYield(this.#context, action.leader)
+      case 'split':
+        return this.#split(this.failure as StoreError)
       case 'incompatible':
         this.#channel.exclude(action.peer, action.reason)
     }
   }
 
+  #split(error: StoreError): void {
+    this.#readIndex.close(error)
+    this.#fetcher.close(error)
+    this.#context.observer.failed?.(error)
+  }
+
   #checkOpen(): void {
     if (this.#isClosed) throw this.#closedError()
+    if (this.#replica.split !== undefined) throw this.failure
   }
 
   #closedError(): TsunagiError {

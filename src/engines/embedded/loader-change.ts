@@ -5,12 +5,10 @@ const explanations: Record<LeaderLossReason, string> = {
   left: 'left gracefully',
   disconnected: 'left or disconnected',
   unresponsive: 'stopped responding',
-  paused: 'was paused or blocked',
   disk: 'could not write to its disk',
   handover: 'handed over its role',
-  outranked: 'was outranked by another node',
   resigned: 'stepped down',
-  quorum: 'lost contact with a majority of the members',
+  quorum: 'lost contact with a quorum',
   election: 'was superseded in an election',
 }
 

@@ -1,17 +1,14 @@
 import { asBuffer } from '../../base/layout.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
-import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './disk/log-format.ts'
+import { entry, header, name, requested, sessions, stored, vector } from './disk/log-format.ts'
 import { bytes, type Format, key, PackError, Packer, term, text, Unpacker, union, version } from './packer.ts'
 import type { LogEntry } from './replication/log/log.ts'
 import {
   type Append,
   type CompareStep,
   FULL_TRANSFER_REASONS,
+  type Hello,
   type LeaseVerdict,
-  type MergeEntry,
-  type MergeHistoryVector,
-  type MergePart,
-  NO_JOIN,
   type RefusalCode,
   type ReplicaMessage,
   type Request,
@@ -21,7 +18,6 @@ import {
 const NO_BYTES = new Uint8Array()
 
 // Flags of an append
-const UNANIMOUS = 1
 const COMMIT_IF_STORED = 2
 const CAN_WAIT = 4
 
@@ -70,8 +66,8 @@ const append: Format<Append> = (io, message) => {
   const acceptsWrites = io.flag(message.acceptsWrites)
   const termStart = io.integer(message.termStart)
   const commits = message.commitIfStored === undefined ? 0 : COMMIT_IF_STORED | (message.canWait ? CAN_WAIT : 0)
-  const flags = io.u8((message.unanimous ? UNANIMOUS : 0) | commits)
-  if (flags > (UNANIMOUS | COMMIT_IF_STORED | CAN_WAIT)) throw new PackError('unknown flags')
+  const flags = io.u8(commits)
+  if ((flags & ~(COMMIT_IF_STORED | CAN_WAIT)) !== 0) throw new PackError('unknown flags')
 
   return {
     kind: 'append',
@@ -83,35 +79,20 @@ const append: Format<Append> = (io, message) => {
     sentAt,
     acceptsWrites,
     termStart,
-    unanimous: (flags & UNANIMOUS) !== 0,
     commitIfStored: (flags & COMMIT_IF_STORED) === 0 ? undefined : io.integer(message.commitIfStored as number),
     canWait: (flags & CAN_WAIT) !== 0,
   }
 }
 
-const mergeEntry: Format<MergeEntry> = (io, given) => {
-  // Identity: an equal copy of the version only takes more space.
-  const origin = io.origin(given.origin === given.version ? undefined : given.origin)
-  const [key, version] = [io.key(given.key), io.version(given.version)]
-  return {
-    key,
-    version,
-    bytes: io.maybe(given.bytes, bytes),
-    staleAt: io.optional(given.staleAt),
-    expiresAt: io.optional(given.expiresAt),
-    origin: origin ?? version,
-  }
-}
-
-/** The extra fields in the last part of a snapshot or merge. */
-const last: Format<NonNullable<MergePart['last']>> = (io, given) => ({
+/** The extra fields in the last part of a snapshot. */
+const last: Format<NonNullable<SnapshotPart['last']>> = (io, given) => ({
   vector: vector(io, given.vector),
   sessions: sessions(io, given.sessions),
+  header: io.maybe(given.header, header),
 })
 
 const snapshotPart: Format<Omit<SnapshotPart, 'kind'>> = (io, given) => ({
   term: io.term(given.term),
-  joinId: io.integer(given.joinId),
   id: io.integer(given.id),
   index: io.integer(given.index),
   lastIncluded: io.version(given.lastIncluded),
@@ -138,9 +119,8 @@ const compareStep = union<CompareStep>('step', {
     kind: 'start',
     vector: vector(io, given.vector),
     seed: io.integer(given.seed),
-    isForMerge: io.flag(given.isForMerge),
   }),
-  accept: (io, given) => ({ kind: 'accept', vector: vector(io, given.vector), clients: io.list(given.clients, text) }),
+  accept: (io, given) => ({ kind: 'accept', vector: vector(io, given.vector) }),
   counted: (io, { seen, unseen }) => ({ kind: 'counted', seen: io.integer(seen), unseen: io.integer(unseen) }),
   'sketch-request': (io, { capacity }) => ({ kind: 'sketch-request', capacity: io.integer(capacity) }),
   sketch: (io, given) => ({ kind: 'sketch', words: words(io, given.words) }),
@@ -170,7 +150,7 @@ const request: Format<Request> = (io, given) => {
   if (flags > (ALL | FENCE | KEEPS_EXPIRY)) throw new PackError('unknown flags')
 
   const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
-  let operation = io.part(given.operation, requested)
+  let operation = io.part(given.operation as Parameters<typeof requested>[1], requested)
   if ((flags & KEEPS_EXPIRY) !== 0) {
     if (operation.kind !== 'increment') throw new PackError('unknown flags')
     operation = { ...operation, keepsExpiry: true }
@@ -213,30 +193,44 @@ const verdict = union<LeaseVerdict>('answer', {
   failed: (io, { message, node }) => ({ kind: 'failed', message: io.text(message), node: io.name(node) }),
 })
 
-/** The messages that have their own tag on the wire. */
-type WireMessage = Exclude<ReplicaMessage, MergeHistoryVector>
-
-function toWire(given: ReplicaMessage): WireMessage {
-  return given.kind === 'merge-history' ? { kind: 'merge-request', joinId: NO_JOIN, vector: given.vector } : given
+/** Nobody could cast the vote of a node that was promoted without an id. */
+const copyIds: Format<readonly string[]> = (io, given) => {
+  const ids = io.list(given, name)
+  if (!ids[0]) throw new PackError('a node has no copy id')
+  return ids
 }
 
-function fromWire(given: WireMessage): ReplicaMessage {
-  const isHistory = given.kind === 'merge-request' && given.joinId === NO_JOIN
-  return isHistory ? { kind: 'merge-history', vector: given.vector } : given
-}
+const hello: Format<Hello> = (io, given) => ({
+  kind: 'hello',
+  loader: io.maybe(given.loader, (io, names) => io.list(names, name)),
+  client: io.name(given.client),
+  isLeader: io.flag(given.isLeader),
+  wantsReply: io.flag(given.wantsReply),
+  storeId: io.maybe(given.storeId, name),
+  replaces: io.list(given.replaces, name),
+  ids: copyIds(io, given.ids),
+  incarnation: io.integer(given.incarnation),
+  predecessors: io.list(given.predecessors, name),
+  isEligible: io.flag(given.isEligible),
+  isLeaving: io.flag(given.isLeaving),
+  isDurable: io.flag(given.isDurable),
+  profile: io.part(given.profile, (io, { machine, user, program }) => ({
+    machine: io.name(machine),
+    user: io.name(user),
+    program: io.name(program),
+  })),
+  openedAt: io.integer(given.openedAt),
+  committed: io.version(given.committed),
+  lastPersistent: io.version(given.lastPersistent),
+  history: io.maybe(given.history, (io, history) => ({
+    vector: vector(io, history.vector),
+    since: io.integer(history.since),
+  })),
+})
 
 /** The wire format of each message type. */
-const message = union<WireMessage>('message', {
-  hello: (io, given) => ({
-    kind: 'hello',
-    setup: io.text(given.setup),
-    client: io.name(given.client),
-    openedAt: io.integer(given.openedAt),
-    hasData: io.flag(given.hasData),
-    isLeader: io.flag(given.isLeader),
-    highestTerm: io.epoch(given.highestTerm),
-    wantsReply: io.flag(given.wantsReply),
-  }),
+const message = union<ReplicaMessage>('message', {
+  hello,
   append,
   appended: (io, given) => ({
     kind: 'appended',
@@ -245,8 +239,8 @@ const message = union<WireMessage>('message', {
     hint: io.integer(given.hint),
     currentTerm: io.term(given.currentTerm),
     sentAt: io.float(given.sentAt),
-    recovered: io.flag(given.recovered),
-    incarnation: io.integer(given.incarnation),
+    isStoring: io.flag(given.isStoring),
+    isResponsive: io.flag(given.isResponsive),
   }),
   'vote-request': (io, given) => ({
     kind: 'vote-request',
@@ -261,19 +255,6 @@ const message = union<WireMessage>('message', {
     preVote: io.flag(given.preVote),
     granted: io.flag(given.granted),
     currentTerm: io.term(given.currentTerm),
-    recovered: io.flag(given.recovered),
-    incarnation: io.integer(given.incarnation),
-    incarnations: incarnations(io, given.incarnations),
-  }),
-  recover: (io, { incarnation }) => ({ kind: 'recover', incarnation: io.integer(incarnation) }),
-  'recover-reply': (io, given) => ({
-    kind: 'recover-reply',
-    incarnation: io.integer(given.incarnation),
-    known: io.integer(given.known),
-    currentTerm: io.term(given.currentTerm),
-    recovered: io.flag(given.recovered),
-    incarnations: incarnations(io, given.incarnations),
-    leaderLast: io.maybe(given.leaderLast, version),
   }),
   'timeout-now': (io, { term }) => ({ kind: 'timeout-now', term: io.term(term) }),
   snapshot: (io, given) => ({ kind: 'snapshot', ...snapshotPart(io, given) }),
@@ -281,35 +262,6 @@ const message = union<WireMessage>('message', {
     kind: 'snapshot-received',
     id: io.integer(id),
     index: io.integer(index),
-  }),
-  join: (io, given) => ({
-    kind: 'join',
-    joinId: io.integer(given.joinId),
-    lastApplied: io.version(given.lastApplied),
-    vector: vector(io, given.vector),
-  }),
-  leave: () => ({ kind: 'leave' }),
-  'merge-request': (io, given) => ({
-    kind: 'merge-request',
-    joinId: io.integer(given.joinId),
-    vector: vector(io, given.vector),
-  }),
-  'merge-part': (io, given) => ({
-    kind: 'merge-part',
-    joinId: io.integer(given.joinId),
-    index: io.integer(given.index),
-    entries: io.list(given.entries, mergeEntry),
-    last: io.maybe(given.last, last),
-  }),
-  'merge-part-received': (io, { joinId, index }) => ({
-    kind: 'merge-part-received',
-    joinId: io.integer(joinId),
-    index: io.integer(index),
-  }),
-  'merge-discarded': (io, { joinId, discarded }) => ({
-    kind: 'merge-discarded',
-    joinId: io.integer(joinId),
-    discarded: io.list(discarded, keyVersion),
   }),
   submit: (io, { requests }) => ({ kind: 'submit', requests: io.list(requests, request) }),
   refused: (io, given) => ({
@@ -360,7 +312,6 @@ const message = union<WireMessage>('message', {
   compare: (io, given) => ({
     kind: 'compare',
     term: io.term(given.term),
-    joinId: io.integer(given.joinId),
     id: io.integer(given.id),
     step: io.part(given.step, compareStep),
   }),
@@ -375,11 +326,11 @@ const message = union<WireMessage>('message', {
 /** @param to the packer to use. The returned bytes are valid until it is reused */
 export function packMessage(given: ReplicaMessage, to = new Packer()): Buffer {
   to.reset()
-  message(to, toWire(given))
+  message(to, given)
   return to.finish()
 }
 
 /** @throws PackError for invalid bytes */
 export function unpackMessage(bytes: Uint8Array, reader: ValueReader): ReplicaMessage {
-  return fromWire(new Unpacker(bytes, reader).readAll(message))
+  return new Unpacker(bytes, reader).readAll(message)
 }

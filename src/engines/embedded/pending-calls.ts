@@ -113,9 +113,12 @@ export class PendingCalls {
     return writes
   }
 
-  /** @param lease the request number of the lease that this write completes */
-  submit(writes: readonly Write[], options: SubmitOptions, lease?: number): Promise<Applied> {
-    const operation: Operation = { kind: 'write', writes }
+  /**
+   * @param lease the request number of the lease that this write completes
+   * @param isComputed see `Put.isComputed`
+   */
+  submit(writes: readonly Write[], options: SubmitOptions, lease?: number, isComputed = false): Promise<Applied> {
+    const operation: Operation = isComputed ? { kind: 'write', writes, isComputed } : { kind: 'write', writes }
     // A rejected write would leave its lease held.
     const bytes = lease === undefined ? sizeOf({ operation }) : 0
     return this.#pendingBytes.track(bytes, () => this.#submit(operation, writes[0]?.key, options, lease))
@@ -337,15 +340,18 @@ export class PendingCalls {
   }
 
   #timeoutError(timeout: number): Error {
-    const { name, options } = this.#context
-    const { bootstrapProblem, diskRefusal, leader } = this.#replica
+    const { name } = this.#context
+    const { directoryProblem, diskRefusal, leader, missing } = this.#replica
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
+    if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
     if (leader !== undefined) {
       return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${Math.round(timeout)} ms`)
     }
-    const code = options.members === undefined ? 'ERR_NO_LOADER' : 'ERR_NO_QUORUM'
-    const why = bootstrapProblem === undefined ? '' : `: ${bootstrapProblem}`
-    return new StoreError(code, `the store ${name} had no loader for ${Math.round(timeout)} ms${why}`)
+    const why = missing ?? 'it is still electing a loader'
+    return new StoreError(
+      'ERR_NO_QUORUM',
+      `the store ${name} accepted no write within ${Math.round(timeout)} ms: ${why}`,
+    )
   }
 }
 

@@ -42,9 +42,9 @@ export function isReadMessage(message: ReplicaMessage): message is ReadMessage {
 }
 
 /**
- * Raft's read index (Ongaro 2014, section 6.4), for stores with and without members. The reader asks the loader for the
- * last entry of its log, and reads locally once it has applied that entry. Nothing is appended or saved. With members,
- * the loader replies only when a majority has confirmed that it still leads.
+ * Raft's read index (Ongaro 2014, section 6.4). The reader asks the loader for the
+ * last entry of its log, and reads locally once it has applied that entry. Nothing is appended or saved.
+ * The loader replies only when a quorum has confirmed that it still leads.
  *
  * The reply is the end of the log rather than the commit index, because a follower whose copy completes a majority
  * acknowledges its own write before the loader learns of the commit. The request follows this node's pending writes on
@@ -70,7 +70,7 @@ export class ReadIndex {
     this.#reads.add({ id: ++this.#lastId, lastRequest, result, signal, loader: undefined, index: undefined })
   }
 
-  receive(peer: string, message: ReadMessage): void {
+  receive(peer: string, message: ReadMessage, now: number): void {
     if (message.kind === 'read-index-reply') {
       for (const read of this.#reads) {
         if (read.loader === peer && read.id <= message.id) read.index ??= message.index
@@ -80,6 +80,8 @@ export class ReadIndex {
 
     const client = this.#replica.peers.get(peer)?.client
     if (client === undefined) return
+    // A read renews the reader's roles.
+    this.#replica.owners.contacted(peer, now)
     const pending = this.#requests.get(peer)
     if (pending?.client !== client) this.#requests.set(peer, { client, oldest: message, latest: message })
     else if (message.id > pending.latest.id) pending.latest = message

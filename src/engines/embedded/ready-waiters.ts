@@ -7,14 +7,7 @@ import type { StoreLifecycle } from './lifecycle.ts'
 import type { ReplicaMessage } from './replication/log/messages.ts'
 import type { Replica } from './replication/replica/replica.ts'
 
-const TRANSFER_KINDS: ReadonlySet<ReplicaMessage['kind']> = new Set([
-  'compare',
-  'compare-reply',
-  'differences',
-  'snapshot',
-  'merge-part',
-  'merge-part-received',
-])
+const TRANSFER_KINDS: ReadonlySet<ReplicaMessage['kind']> = new Set(['compare', 'differences', 'snapshot'])
 
 /** The callers that wait for a store to open or to become ready. Closing the store ends every wait. */
 export class ReadyWaiters {
@@ -40,12 +33,18 @@ export class ReadyWaiters {
   }
 
   ready({ nodes = 0, ...options }: ReadyOptions): Promise<void> {
-    const isReady = (): boolean => this.#lifecycle.isReady && this.#replica.nodes.length >= nodes
+    const replica = this.#replica
+    const isReady = (): boolean =>
+      (this.#lifecycle.isReady && replica.peers.size >= nodes) || replica.split !== undefined
     return this.#wait(isReady, options, defaultTimeout(this.#context.options), nodes)
   }
 
   closed(): Promise<void> {
-    return this.#wait(() => false, {}, Number.POSITIVE_INFINITY)
+    return this.until(() => false)
+  }
+
+  until(isMet: () => boolean): Promise<void> {
+    return this.#wait(isMet, {}, Number.POSITIVE_INFINITY)
   }
 
   /** Records progress if the message carries data for the initial sync. */
@@ -86,12 +85,14 @@ export class ReadyWaiters {
     const { missing, obstacle, phase } = this.#lifecycle
     if (obstacle === 'disk') return new StoreError('ERR_STORE_DISK', missing as string)
     if (obstacle === 'lock') return new StoreError('ERR_STORE_LOCKED', missing as string)
+    const { directoryProblem } = this.#replica
+    if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
 
     const state = phase === 'opening' ? phase : this.#replica.role
     const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
     const peers = this.#replica.nodes.length
     const tooFew = peers < nodes ? `it is open on ${peers} of ${nodes} other nodes` : undefined
-    const why = missing ?? this.#replica.bootstrapProblem ?? tooFew ?? this.#replica.diskRefusal?.message
+    const why = missing ?? tooFew ?? this.#replica.diskRefusal?.message
     return new TsunagiError('ERR_TIMEOUT', why === undefined ? what : `${what}: ${why}`)
   }
 }

@@ -3,6 +3,8 @@ import { OptionError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import { boolean, integer, resolveOptions, string } from '../../base/options.ts'
 
+export const DEFAULT_EPMD_PORT = 4369
+
 /** The `epmd` option of a node. */
 export interface EpmdOptions {
   /** Host of the EPMD that the node registers with. Default `127.0.0.1`. */
@@ -64,7 +66,7 @@ export function resolveEpmdOptions(options: EpmdOptions = {}, path = 'epmd'): Re
  */
 export function epmdEnvironment(env: NodeJS.ProcessEnv = process.env): EpmdEnvironment {
   const { ERL_EPMD_PORT: portText, ERL_EPMD_ADDRESS: addressText, ERL_EPMD_RELAXED_COMMAND_CHECK: relaxed } = env
-  const port = portText ? Number(portText) : 4369
+  const port = portText ? Number(portText) : DEFAULT_EPMD_PORT
   if (!Number.isInteger(port) || port < 1 || port > 65535) {
     throw new OptionError('ERL_EPMD_PORT', portText, 'a port from 1 to 65535')
   }

@@ -334,7 +334,6 @@ const STORE_METRICS: readonly MetricRow[] = [
     ['tsunagi_store_stale_hits_total', 'Calls of get that found a stale value.', (it) => it.stale],
     ['tsunagi_store_computations_total', 'Values computed on this node.', (it) => it.computed],
     ['tsunagi_store_failed_computations_total', 'Computations on this node that failed.', (it) => it.failed],
-    ['tsunagi_store_conflicts_total', 'Conflicting values discarded after a partition.', (it) => it.conflicts],
     ['tsunagi_store_evicted_total', 'Values evicted to make room.', (it) => it.evicted],
   ]),
   gauge('tsunagi_store_role', '1 for the current role of this node.', ['store', 'role'], ({ stores }) =>

@@ -1,7 +1,7 @@
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 import type { StoreReport } from '../schema/report.ts'
-import { diskOf, type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
+import { diskOf, type Finding, formatList, isCurrent, isShellSafe, type NodeNameFormatter } from './finding.ts'
 
 /** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
 const LOADER_FAILOVER_MS = 8000
@@ -26,7 +26,7 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
   return role !== 'closed' && (missing !== null || (loader === null && engine === 'mesh'))
 }
 
-/** Finds stores that reject writes or are divided. Each store is reported once. */
+/** Finds stores that reject writes or are divided, and split copies. An outage is reported once for each store. */
 export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
   const stores = new Map<string, StoreOnNode[]>()
   for (const node of model.nodes) {
@@ -45,7 +45,8 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   const rest: StoreOnNode[] = []
   for (const { node, store } of open) {
     const { diskError } = store
-    if (diskError) {
+    if (store.isSplit) yield splitCopyFinding({ node, store }, nameOf)
+    else if (diskError) {
       const { code, directory } = diskError
       const detail = code === 'ETIMEDOUT' ? ', because the disk does not respond' : code && ` (${code})`
       yield {
@@ -73,31 +74,60 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   // report, because this observer may have only just started.
   const isConclusive = withReason !== undefined || shownAt - (since ?? shownAt) >= LOADER_FAILOVER_MS
   const names = rest.map(({ node }) => nameOf(node.name))
-  const where = store.engine !== 'mesh' && rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
+  // Other nodes may still write: those with a quorum, or with a working connection to the server.
+  const where = rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
   const lack = store.engine === 'mesh' ? 'has no loader' : 'is waiting for its server'
+  const details = store.engine === 'mesh' ? meshDetails({ node, store }) : serverDetails(store)
   yield {
+    ...details,
     kind: 'store',
     subject: name,
-    reason: store.missing === null ? `it ${lack} on ${nameOf(node.name)}` : where + store.missing,
+    reason: store.missing === null ? `it ${lack} on ${nameOf(node.name)}` : where + details.reason,
     nodes: rest.map(({ node }) => node.name),
     item: name,
     since,
     shownAt: isConclusive ? shownAt : shownAt - LOADER_FAILOVER_MS,
     cause: 'store-outage',
-    ...(store.engine === 'mesh'
-      ? meshDetails(store)
-      : {
-          source: store.server ?? store.engine,
-          advice: `${adviceForServer(store)} The store then recovers automatically.`,
-        }),
   }
 }
 
-/** A store that refuses to start empty is a separate problem, because starting the absent nodes does not help. */
-function meshDetails({ missing }: StoreReport): Pick<Finding, 'advice' | 'symptomOf'> {
-  if (!missing?.includes('may have its data')) return { symptomOf: ['absent-node'] }
+function splitCopyFinding({ node, store }: StoreOnNode, nameOf: NodeNameFormatter): Finding {
+  const { reason, ...remedy } = separateRemedy(store)
+  return {
+    ...remedy,
+    kind: 'split-copy',
+    subject: `${store.name} on ${nameOf(node.name)}`,
+    reason: reason.replace(/^.*? stores never merge: /, ''),
+    nodes: [node.name],
+    item: store.name,
+    since: problemStart([{ node, store }]),
+    cause: 'store-outage',
+  }
+}
+
+/** The embedded engine gives the reason in its first sentence, and the remedy, if it knows one, in the rest. */
+function separateRemedy({ missing }: StoreReport): { readonly reason: string; readonly advice?: string } {
+  const [reason = '', ...remedy] = (missing ?? '').split('. ')
+  return remedy.length === 0 ? { reason } : { reason, advice: `${remedy.join('. ')}.` }
+}
+
+type OutageDetails = Pick<Finding, 'advice' | 'command' | 'reason' | 'source' | 'symptomOf'>
+
+function meshDetails({ node, store }: StoreOnNode): OutageDetails {
+  const { reason, advice } = separateRemedy(store)
+  const isRecoverable = advice?.includes('tsunagi store recover') && isShellSafe(node.name) && isShellSafe(store.name)
+  const command = isRecoverable ? `tsunagi store recover ${node.name} --store ${store.name}` : null
+  if (!reason.includes('another node may have it'))
+    return { reason, command, symptomOf: ['absent-node'], ...(advice && { advice }) }
+
+  // A store that cannot be founded is a separate problem, because starting the absent nodes does not help.
   const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
-  return { advice: `${repair} If no node has data, start one process with TSUNAGI_BOOTSTRAP=auto.` }
+  return { reason, command, advice: advice === undefined ? repair : `${repair} ${advice}` }
+}
+
+function serverDetails(store: StoreReport): OutageDetails {
+  const advice = `${adviceForServer(store)} The store then recovers automatically.`
+  return { reason: store.missing, source: store.server ?? store.engine, advice }
 }
 
 function adviceForServer({ engine, missing, server }: StoreReport): string {

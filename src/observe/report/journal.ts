@@ -8,7 +8,7 @@ import { internalsOf } from '../../node/internals.ts'
 import type { LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { PubSubEvents } from '../../pubsub/pubsub-reports.ts'
-import { loggableKey } from '../../store/engine/conflict-warnings.ts'
+import { loggableKey } from '../../store/engine/loggable-key.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreEvents } from '../../store/values/store-core.ts'
 import { type EventReport, truncateReason } from '../schema/report.ts'
@@ -239,14 +239,10 @@ export class JournalWriter {
         if (loader === undefined) add('warning', isOnServer ? 'has lost its server' : 'has no loader')
         else add('info', isOnServer ? `is connected to ${loader}` : `now has ${loader} as its loader`)
       },
-      conflict: ({ service, key, discarded, kept }) => {
-        const owner = service === undefined ? store.name : `${store.name}/${service}`
-        add('warning', 'discarded a conflicting value', loggableKey(owner, { key, bytes: (discarded ?? kept)?.bytes }))
-      },
       failed: (error) => add('error', 'cannot accept writes', error.message),
       recovered: () => add('good', 'accepts writes again'),
       'refresh-failed': (key, error) => {
-        const shown = loggableKey(store.name, { key, bytes: undefined }) ?? 'a value'
+        const shown = loggableKey(store.name, key) ?? 'a value'
         add('warning', `could not recompute ${shown}`, errorMessage(error))
       },
     })

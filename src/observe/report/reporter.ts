@@ -20,6 +20,7 @@ import type { Store } from '../../store/store.ts'
 import {
   type FailureReport,
   type LinkReport,
+  MAX_EXPLANATION_LENGTH,
   type NodeReport,
   type ProcessesReport,
   type PubSubReport,
@@ -464,7 +465,7 @@ export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<
 }
 
 function storeReport(store: Store): StoreReport {
-  const { role, loader, epoch, excluded = [], missing, sequence, server, size } = store.status
+  const { role, loader, epoch, excluded = [], failure, missing, sequence, server, size } = store.status
   const functions = store.functions.list()
 
   // Locks last, because there can be many.
@@ -489,7 +490,8 @@ function storeReport(store: Store): StoreReport {
       error: error === undefined ? null : truncate(error.message, 300),
     })),
     functionCount: functions.length,
-    missing: missing === undefined ? null : truncate(missing, 300),
+    missing: missing === undefined ? null : truncate(missing, MAX_EXPLANATION_LENGTH),
+    isSplit: failure?.code === 'ERR_STORE_SPLIT',
     diskError: diskErrorReport(store),
     roles: roles
       .slice(0, REPORT_LIMITS.roles)

@@ -57,6 +57,14 @@ const ALL = {
     clears: 'when writes to the disk succeed',
     steady: 0,
   },
+  'split-copy': {
+    level: 'alarm',
+    one: (copy) => `store ${copy} is split`,
+    many: (count) => `${count} copies of stores are split`,
+    advice: 'Check the node log.',
+    clears: 'when the node stops, or starts without that copy',
+    steady: 0,
+  },
   divided: {
     level: 'alarm',
     one: (store) => `store ${store} is divided`,
@@ -270,6 +278,7 @@ const ALL = {
  * - `lost`: a node disconnected without shutting down gracefully.
  * - `disk-full`: a disk has no space left.
  * - `disk-failed`: writes to a disk fail or stall.
+ * - `split-copy`: a node's copy of a store has writes that the other nodes' store lacks.
  * - `divided`: nodes opened a store with the same name but different options, so they do not share it.
  * - `store`: a store is not accepting writes.
  * - `gave-up`: a supervisor exited because its child kept crashing.

@@ -60,6 +60,8 @@ export const REPORT_LIMITS = {
 
 /** The maximum length of a reason, in characters. */
 const MAX_REASON_LENGTH = 300
+/** The maximum length of a reason with its remedy, which may name several directories. */
+export const MAX_EXPLANATION_LENGTH = 1500
 
 /** Truncates a reason to the maximum length allowed in a report. */
 export function truncateReason(given: string): string {
@@ -252,7 +254,7 @@ export const roleFields = {
 export const roleShape = fields({ ...roleFields, concurrency: maybe(count) })
 
 export const storeStatusFields = {
-  role: choice('loader', 'follower', 'recovering', 'joining', 'alone', 'closed'),
+  role: choice('loader', 'follower', 'recovering', 'joining', 'closed'),
   loader: maybe(nodeName),
   epoch: count,
   /** The last write applied on this node. */
@@ -267,7 +269,6 @@ export const storeCountFields = {
   stale: count,
   computed: count,
   failed: count,
-  conflicts: count,
 }
 
 /** A BullMQ queue and the number of its jobs in each state. */
@@ -302,8 +303,10 @@ const store = fields({
     }),
   ),
   functionCount: count,
-  /** The reason the store rejects writes; null if it accepts them. */
-  missing: maybe(reason),
+  /** Why the store rejects writes, which the embedded engine follows with the remedy. Null if it accepts them. */
+  missing: maybe(text(MAX_EXPLANATION_LENGTH)),
+  /** Set if this node's copy has failed with `ERR_STORE_SPLIT`. */
+  isSplit: maybe(flag),
   /** Set while the store cannot write to its directory. `code` is the system's, such as `ENOSPC`. */
   diskError: maybe(fields({ directory: reason, code: text(30) })),
   roles: list(REPORT_LIMITS.roles, roleShape),

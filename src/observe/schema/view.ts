@@ -463,8 +463,6 @@ export interface StoreView {
   readonly here: boolean
   /** The loader that most nodes report; null if none is known. */
   readonly loader: string | null
-  /** Whether nodes report different loaders. */
-  readonly split: boolean
   readonly epoch: number
   /** The configured voters; empty if none are configured. */
   readonly members: readonly string[]

@@ -363,7 +363,6 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreVie
     remote: first?.keep === 'none',
     here: parts.some(({ node }) => node.isSelf),
     loader: mostReported?.[0] ?? null,
-    split: loaders.size > 1,
     epoch: Math.max(0, ...parts.map(({ part }) => part.epoch)),
     members: first?.members ?? [],
     size: first?.size ?? 0,

@@ -1,11 +1,10 @@
 import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
 import type { Entry } from '../engine/engine.ts'
-import { isIncomplete } from '../engine/service-history.ts'
 import { EXPORT_PROBE_KEY, IMPORT_MARKER_KEY, serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { readActor } from './actor-export.ts'
-import { type BackupEntry, backupError, isHeadKey, isPortable, paginate, toBackupEntry } from './backup-entry.ts'
+import { type BackupEntry, backupError, isPortable, paginate, toBackupEntry } from './backup-entry.ts'
 
 /** What is known about an export when it starts. */
 export interface ExportInfo {
@@ -52,8 +51,7 @@ export async function catchUp(core: StoreCore): Promise<void> {
 }
 
 async function currentFence({ engine }: StoreCore): Promise<number> {
-  const { epoch, sequence, server } = engine.status()
-  if (server === undefined) return toFencingToken({ epoch, sequence })
+  if (engine.lastFence !== undefined) return engine.lastFence
 
   // A node is not told about all of a server's writes, so only a new write reveals the latest version. Even a full
   // server accepts a deletion.
@@ -67,9 +65,6 @@ function takeSnapshot(core: StoreCore): { total: number; entries: AsyncIterable<
   const values: Entry[] = []
   for (const [key, entry] of core.table.entries()) {
     if (!isPortable(key, entry) || core.isExpired(entry)) continue
-    if (isHeadKey(key) && isIncomplete(entry.bytes)) {
-      throw backupError(`the state of the service ${splitStateKey(key)[0]} is being merged: try again shortly`)
-    }
     keys.push(key)
     values.push(entry)
   }

@@ -1,10 +1,14 @@
 import { describe, hasCode } from '../../base/errors.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
-import { RECORD_PREFIX, withoutLastChanges } from '../engine/actor-keys.ts'
 import type { Applied, Delete, Put } from '../engine/engine.ts'
-import { INCOMPLETE_HEAD, isIncomplete } from '../engine/service-history.ts'
-import { IMPORT_MARKER_KEY, SERVICE_PREFIX, splitStateKey } from '../engine/service-keys.ts'
+import {
+  IMPORT_MARKER_KEY,
+  INCOMPLETE_HEAD,
+  isIncomplete,
+  SERVICE_PREFIX,
+  splitStateKey,
+} from '../engine/service-keys.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
 import { type FunctionDefinition, readDefinition } from '../functions/definition.ts'
@@ -56,7 +60,7 @@ const DELETES_PER_BATCH = 1000
  * import's progress until the last step. The marker tells an interrupted import from a store with other data, and lets
  * the import resume.
  *
- * Each service gets the same incomplete head as during a merge, which stops a running instance and keeps the next one
+ * Each service gets an incomplete head, which stops a running instance and keeps the next one
  * from starting on partial state. The last step replaces these heads and removes the marker atomically.
  */
 export class StoreImport {
@@ -207,8 +211,7 @@ export class StoreImport {
 /** A value that is already stale keeps the rest of its stale period. */
 function toPut(entry: BackupEntry, now: number): Put {
   const { key, staleAt, expiresAt } = entry
-  const bytes = key.startsWith(RECORD_PREFIX) ? withoutLastChanges(entryBytes(entry)) : entryBytes(entry)
-  const put = { kind: 'put', key, value: verbatim(bytes) } as const
+  const put = { kind: 'put', key, value: verbatim(entryBytes(entry)) } as const
   if (staleAt === undefined || expiresAt === undefined) return put
   return { ...put, ttl: Math.max(0, staleAt - now), stale: expiresAt - Math.max(staleAt, now) }
 }

@@ -22,6 +22,7 @@ export interface EngineIdentity {
 export const EMBEDDED_IDENTITY: EngineIdentity = { engine: 'mesh' }
 
 const MAX_IDENTITY_BYTES = 4096
+const MISMATCH_ADVICE = 'Give all nodes the same `stores` option or TSUNAGI_STORE'
 
 export function packIdentity(identity: EngineIdentity): Uint8Array {
   return Buffer.from(JSON.stringify(identity))
@@ -50,14 +51,18 @@ export function unpackIdentity(bytes: Term): EngineIdentity | undefined {
  * server can have several, for example behind a pooler.
  */
 export function describeMismatch(own: EngineIdentity, peer: EngineIdentity): string | undefined {
-  const advice = 'Give all nodes the same `stores` option or TSUNAGI_STORE'
   if (own.engine !== peer.engine) {
-    return `it uses the ${describeEngine(peer)}, and this node the ${describeEngine(own)}. ${advice}`
+    return `it uses the ${describeEngine(peer)}, and this node the ${describeEngine(own)}. ${MISMATCH_ADVICE}`
   }
 
   const areKnown = own.serverId !== undefined && peer.serverId !== undefined
   if (!areKnown || own.serverId === peer.serverId) return undefined
-  return `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}. ${advice}`
+  return `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}. ${MISMATCH_ADVICE}`
+}
+
+/** Whether a peer was excluded for a reason that {@link describeMismatch} gave. */
+export function isMismatch(reason: string): boolean {
+  return reason.endsWith(MISMATCH_ADVICE)
 }
 
 /** Explains why a peer does not share the store although both servers have the same id. */

@@ -20,8 +20,6 @@ export interface StoreCapabilities {
   readonly members: boolean
   /** Whether the `directory` option is supported. */
   readonly disk: boolean
-  /** Whether a `conflict` event is emitted for each value that is discarded after a partition. */
-  readonly conflicts: boolean
 }
 
 /** An immutable entry in this node's copy of the store. */
@@ -79,6 +77,8 @@ export interface Put extends Lifetime {
   readonly keep?: 'expiry' | 'value' | undefined
   /** The `expected` entry is ephemeral, and keeps its owner even without `keep`. */
   readonly keepsOwner?: boolean | undefined
+  /** Any node can make the value again, so a copy whose history has no other writes can be given up. */
+  readonly isComputed?: boolean | undefined
 }
 
 /** Deletes a value. */
@@ -147,37 +147,18 @@ export interface Change {
   readonly previous: Entry | undefined
   /** The version of the change. Deletions also have a version. */
   readonly version: Version
-  /**
-   * What caused the change. `merge` means that a partition healed. `resync` means that this node received another
-   * node's state, for example after a long disconnection.
-   */
-  readonly cause: 'put' | 'delete' | 'expire' | 'merge' | 'resync'
+  /** What caused the change. `resync` means that this node received another node's state, as after a long disconnection. */
+  readonly cause: 'put' | 'delete' | 'expire' | 'resync'
   /** With cause `expire`, true if the value was evicted to make room before it expired. See the `maxEntries` option. */
   readonly evicted?: boolean | undefined
   /** The node that the change came from: the loader, or this node itself. */
   readonly source: string
 }
 
-/**
- * A value that was discarded when a partition healed, because both sides had written the key. Conflicts occur only in
- * stores without `members`.
- */
-export interface Conflict {
-  /** The service's name, if the key is part of a service's state and the instance did not merge the change. */
-  readonly service?: string | undefined
-  readonly key: string
-  /** The discarded entry; undefined if a deletion was discarded. */
-  readonly discarded: Entry | undefined
-  /** The entry that was kept, with a new version; undefined if the key is deleted. */
-  readonly kept: Entry | undefined
-}
-
 /** Receives an engine's events. Its methods must not throw or submit commands synchronously. */
 export interface EngineObserver {
   /** Called for each change, in order, after the new entry has become readable. */
   change?(change: Change): void
-  /** A value was discarded. Called on the merging node, its followers, and the node that held the value. */
-  conflict?(conflict: Conflict): void
   /** The loader has changed. `name` is undefined if no loader is known. */
   loader?(name: string | undefined): void
   /** The engine cannot acknowledge writes. Called with undefined when it recovers. */
@@ -233,7 +214,7 @@ export interface Lease {
 
 /** The state of an engine. */
 export interface EngineStatus {
-  readonly role: 'loader' | 'follower' | 'recovering' | 'joining' | 'alone' | 'closed'
+  readonly role: 'loader' | 'follower' | 'recovering' | 'joining' | 'closed'
   /** The node that orders writes; undefined if none is known. */
   readonly loader: string | undefined
   readonly epoch: number
@@ -278,12 +259,7 @@ export interface EngineContext {
    * reject to refuse the write. `peer` is the node that sent the write over its connection, or this node.
    */
   readonly admit?: ((write: Put | Delete, peer: string) => Promise<void> | void) | undefined
-  /**
-   * Whether to merge a peer's guarded keys after a partition. Other keys are always merged. By default, every peer is
-   * trusted.
-   */
-  readonly trusts?: ((peer: string) => boolean) | undefined
-  /** The prefix of the keys for which `admit` and `trusts` are called. */
+  /** The prefix of the keys for which `admit` is called. */
   readonly guarded?: string | undefined
 }
 
@@ -291,7 +267,7 @@ export interface EngineContext {
 export interface EngineOptions {
   /** The nodes that may order writes, in order of preference. Undefined allows any node. */
   readonly loader: readonly string[] | undefined
-  /** The voting nodes, or undefined if there is no fixed membership. */
+  /** The voting nodes, or undefined if the loader chooses them. */
   readonly members: readonly string[] | undefined
   readonly durability: Durability
   /** The data directory. If undefined, data is kept only in memory. */
@@ -312,6 +288,10 @@ export interface EngineOptions {
   readonly maxBytes?: number | undefined
   /** Which values this node keeps in memory. Default `'all'`. */
   readonly keep?: 'all' | 'used' | 'none' | undefined
+  /** Whether this node only learns the store, in memory. A guest never votes, and never founds a store. */
+  readonly isGuest: boolean
+  /** Set if `directory` is the default one. `siblings` lists this store's directories under other node names. */
+  readonly defaultDirectory: { siblings(): string[] } | undefined
 }
 
 /** Options of {@link StoreEngine.ready}. */
@@ -416,7 +396,7 @@ export interface StoreEngine {
   /**
    * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
    * call, without relying on a lease. Once the signal has aborted, the result is ignored. The store retries any error
-   * but `ERR_STORE_REFUSED`.
+   * but `ERR_STORE_REFUSED` and `ERR_STORE_SPLIT`.
    */
   catchUp(signal: AbortSignal): Promise<void>
   /** The number of keys that have a value, including keys in namespaces. */
@@ -462,6 +442,10 @@ export interface StoreEngine {
   readonly session?: SessionLease | undefined
   /** Estimates the Unix time in milliseconds on the clock that expires values. Default: this node's clock. */
   wallClock?(): number
+  /** The fencing token of the last write that this node has applied. A node on a server does not see every write. */
+  readonly lastFence?: number
+  /** Why this node's copy must not be read any longer. */
+  readonly failure?: StoreError | undefined
   /** Makes all later fencing tokens higher than `floor`. Throws the same errors as `submit`. */
   raiseFence(floor: number): Promise<void>
   /** Whether the observer has been notified of all changes of the table. Default true. */

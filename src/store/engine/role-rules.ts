@@ -41,7 +41,7 @@ export function isStartupKey(key: string): boolean {
 }
 
 /**
- * With members: how long the leader waits after its last contact with a node before it revokes that node's roles. The
+ * In an embedded store: how long the leader waits after its last contact with a node before it revokes that node's roles. The
  * period includes time for an election, so that a holder keeps its roles when the leader freezes.
  */
 export function revocationDelayMs({ heartbeat, lease }: Timing): number {
@@ -49,8 +49,8 @@ export function revocationDelayMs({ heartbeat, lease }: Timing): number {
 }
 
 /**
- * With members: how long a node may hold a role after it sent a write that was then committed. Any leader that can
- * revoke the role has received that write, so its delay starts later. The holder needs one tick to notice the end.
+ * In an embedded store: how long a node may hold a role after it requested a renewal that then succeeded. Any leader that
+ * can revoke the role starts its delay later. The holder needs one tick to notice the end.
  */
 export function tenureMs(timing: Timing): number {
   return revocationDelayMs(timing) * CLOCK_MARGIN - timing.heartbeat / 4

@@ -1,15 +1,18 @@
+import { asBuffer } from '../../base/layout.ts'
+import { encode } from '../../erlang/term/index.ts'
+
 /** Prefix of the keys of a service's state. The service's name and U+0000 follow, and then the key. */
 export const SERVICE_PREFIX = '\0service\0'
-/** Key prefix for the changes that a merge has set aside for a service: see `set-aside.ts`. */
+/** Only in data from 1.x: the changes that a merge had set aside for a service. They are hidden, kept and exported. */
 export const SET_ASIDE_PREFIX = '\0unmerged\0'
 
 /**
  * The key that a service updates with every change. Its value is `[fence, writes, instance]`; 0.3.0 omits `instance`.
  */
 export const HEAD = '\0head'
-/** When the state was first written, in milliseconds since 1970. States created by 0.3.0 lack it. */
-export const CREATED = '\0created'
-/** The writes that the store has seen, but that are not part of this state's history: see `merge-service.ts`. */
+/** The head of a state that an import, or a merge of 1.x, has only partly written. No instance has the fence 0. */
+export const INCOMPLETE_HEAD: Uint8Array = encode([0, 0])
+/** Only in data from 1.x: a list of versions, which mean nothing in another store. */
 export const BRANCHES = '\0branches'
 
 /** No service has an empty name, so every version hides these keys from the application. */
@@ -19,11 +22,12 @@ export const IMPORT_MARKER_KEY = `${HIDDEN_PREFIX}import`
 /** Deleted by an export to find out the current fencing token of a server. */
 export const EXPORT_PROBE_KEY = `${HIDDEN_PREFIX}export`
 
-/**
- * Returns the {@link HEAD} key of the service that owns `key`, or undefined if no service owns it. A service's state is
- * written by a single instance and must stay consistent, so after a partition, a merge takes all of its keys from the
- * side whose head wins.
- */
+/** Whether a head is the {@link INCOMPLETE_HEAD}. */
+export function isIncomplete(head: Uint8Array | undefined): boolean {
+  return head !== undefined && asBuffer(head).equals(INCOMPLETE_HEAD)
+}
+
+/** Returns the {@link HEAD} key of the service that owns `key`, or undefined if no service owns it. */
 export function serviceHeadKey(key: string): string | undefined {
   if (!key.startsWith(SERVICE_PREFIX)) return undefined
   return `${key.slice(0, key.indexOf('\0', SERVICE_PREFIX.length) + 1)}${HEAD}`

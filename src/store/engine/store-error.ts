@@ -7,13 +7,14 @@ import type { Version } from './version.ts'
  * | code | meaning |
  * |---|---|
  * | `ERR_NO_LOADER` | no node that can order writes is connected |
- * | `ERR_NO_QUORUM` | too few members are connected; a write that was already sent may still take effect |
+ * | `ERR_NO_QUORUM` | too few voters are connected; a write that was already sent may still take effect |
  * | `ERR_VERSION` | the key does not have the expected version |
  * | `ERR_LOCK_LOST` | the lock is no longer held, because its holder was disconnected or frozen |
  * | `ERR_COMPUTE` | computing the value failed on another node; see the message and `node` |
  * | `ERR_COMPUTE_TIMEOUT` | computing the value took longer than `computeTimeout` |
  * | `ERR_STORE_DISK` | a disk is full, has failed or is stalled |
  * | `ERR_STORE_LOCKED` | another store, in this process or another, is using the `directory` |
+ * | `ERR_STORE_SPLIT` | this node's copy has writes that the other nodes' store lacks, so it takes no part in that store |
  * | `ERR_STORE_REFUSED` | the loader rejected the write (for example, a function from an untrusted node), or the server denied it |
  */
 export type StoreErrorCode = Extract<
@@ -26,6 +27,7 @@ export type StoreErrorCode = Extract<
   | 'ERR_COMPUTE_TIMEOUT'
   | 'ERR_STORE_DISK'
   | 'ERR_STORE_LOCKED'
+  | 'ERR_STORE_SPLIT'
   | 'ERR_STORE_REFUSED'
 >
 

@@ -312,8 +312,8 @@ export class StoredEntry implements Entry {
   }
 
   /**
-   * The version of the write that produced the value. A merge after a partition assigns a new `version` but keeps the
-   * origin, so nodes can tell that they have already seen the value.
+   * The version of the write that produced the value. It differs from `version` only if a merge of 1.x has rewritten the
+   * value.
    */
   get origin(): Version {
     return this.#rare?.origin ?? this.version

@@ -47,11 +47,30 @@ export class Version {
 }
 
 /**
- * Converts a version to a fencing token. Tokens increase with every write to a store, even if a new leader has a
- * shorter log than its predecessor.
+ * Converts a version to a fencing token. Tokens increase with every write to a store. A server's versions have no fence
+ * base, and neither have those that 1.x has stored.
  */
-export function toFencingToken({ epoch, sequence }: Pick<Version, 'epoch' | 'sequence'>): number {
-  return epoch * 2 ** 32 + sequence
+export function toFencingToken(version: Pick<Version, 'epoch' | 'loader' | 'sequence'>): number {
+  return (fenceBaseOf(version) ?? version.epoch * 2 ** 32) + version.sequence
+}
+
+/**
+ * Returns {@link RaftTerm.loader}, which is `NODE#INCARNATION+BASE`. The fence base is part of it so that a version's
+ * token depends on nothing else, and stays the same when a later term raises the base.
+ */
+export function termName(client: string, fenceBase: number): string {
+  return `${client}+${fenceBase.toString(36)}`
+}
+
+/** The node that leads a term. */
+export function termLeader({ loader }: RaftTerm): string {
+  return loader.slice(0, loader.lastIndexOf('#'))
+}
+
+/** The number that a term adds to an entry's index to get its fencing token. */
+export function fenceBaseOf({ loader }: RaftTerm): number | undefined {
+  const [, base] = /#\w+\+([0-9a-z]{1,11})$/.exec(loader) ?? []
+  return base === undefined ? undefined : Number.parseInt(base, 36)
 }
 
 /**

@@ -140,7 +140,7 @@ export class FunctionLibrary {
     }
 
     this.#slots.set(definition.name, slot)
-    // A directory, a snapshot and a merge can each deliver the same definition.
+    // A directory and a snapshot can each deliver the same definition.
     const isRepeated = before?.definition.hash === definition.hash && before.error?.message === refusal?.message
     if (refusal !== undefined) this.#refuse(slot, refusal, isRepeated ? 'debug' : level)
     else if (this.#checker !== undefined) this.#load(slot, this.#checker)

@@ -124,6 +124,7 @@ export class Functions {
     options?: RunOptions,
   ): Promise<Awaited<R>> {
     rejectUnknownOptions(options, RUN_OPTIONS)
+    this.#rejectIfSplit()
     if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
     const own = await this.#make(name, make)
     if (this.#library.definition(name) === undefined) {
@@ -160,6 +161,7 @@ export class Functions {
    */
   async run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     rejectUnknownOptions(options, RUN_OPTIONS)
+    this.#rejectIfSplit()
     const run = (): Promise<unknown> => this.#library.run(name, args, options)
     return this.#mayBeInTransit(name) ? this.#catchUp(options).then(run) : run()
   }
@@ -169,6 +171,7 @@ export class Functions {
    * undefined if the function is missing or runs in a worker thread.
    */
   local(name: string): CompiledFunction | undefined {
+    this.#rejectIfSplit()
     this.#loadDirectory()
     return this.#library.local(name)
   }
@@ -275,6 +278,12 @@ export class Functions {
     if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 
+  /** The definitions of a split copy may have been replaced or removed in the history that the store has continued. */
+  #rejectIfSplit(): void {
+    const { failure } = this.#engine
+    if (failure !== undefined) throw failure
+  }
+
   /** A definition is acknowledged before every node has it, so the loader or the server must confirm a miss. */
   #mayBeInTransit(name: string): boolean {
     return !this.has(name) && this.#from !== undefined
@@ -336,7 +345,7 @@ export class Functions {
   async #add(definition: FunctionDefinition, options: DefineOptions = {}): Promise<void> {
     const put = toPut(definition)
     try {
-      await this.#submit({ ...put, expected: 'absent' }, options)
+      await this.#submit({ ...put, expected: 'absent', isComputed: true }, options)
     } catch (error) {
       if (!isConflict(error)) throw error
       if (!this.has(definition.name)) await this.#nextChange(put.key, options)
@@ -345,7 +354,7 @@ export class Functions {
 
   /** Writes a definition only if it is newer than the current one. */
   async #replaceOlder(definition: FunctionDefinition, options: DefineOptions): Promise<void> {
-    // Writing the same version again could win a merge against a newer version from the other side of a partition.
+    // Every process defines its functions when it starts, which must not reload them on all other nodes.
     const isInstalled = (): boolean => {
       const { hash, version } = this.#library.definition(definition.name) ?? {}
       return version === definition.version && hash === definition.hash && !this.#library.isRefused(definition.name)

@@ -4,7 +4,6 @@ import { PauseDetector } from '../../base/pause-detector.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
-import { RoleCensus } from './role-census.ts'
 import { type QueuedCandidate, RoleQueue } from './role-queue.ts'
 
 /** The kinds of role. A role has one holder at a time, except for a lock with a `concurrency`. */
@@ -21,7 +20,9 @@ export type LossReason =
   | 'frozen'
   /** This node lost its loader and has not found a new one. */
   | 'no-loader'
-  /** Only with `members`: no lease renewal was committed in time. */
+  /** The store has continued another history than that of this node's copy. */
+  | 'split'
+  /** Only in an embedded store: no lease renewal was confirmed in time. */
   | 'unconfirmed'
   /** Only on an external server: this node's session was not renewed in time. */
   | 'expired'
@@ -31,7 +32,7 @@ export type CandidateAction =
   /** Write this key again, as after {@link Candidates.join}. */
   | { readonly kind: 'put'; readonly key: string }
   | { readonly kind: 'delete'; readonly key: string }
-  /** Commit a no-op write, then call {@link Candidates.renewed}. */
+  /** Make a consistent read, then call {@link Candidates.renewed}. */
   | { readonly kind: 'renew' }
   /** The candidate holds the role. */
   | { readonly kind: 'granted'; readonly key: string; readonly fence: number }
@@ -61,7 +62,7 @@ interface LocalCandidate {
   readonly queue: string
   state: 'joining' | 'waiting' | 'holding' | 'lost'
   version: Version | undefined
-  /** The send time of this node's last write that committed while the candidate was queued. */
+  /** When this node requested the last renewal that succeeded while the candidate was queued. */
   confirmedAt: number
   /** The loader has been told that the holder may block its event loop. */
   isStarting: boolean
@@ -78,10 +79,10 @@ export interface CandidateOptions {
   /** Returns the current version of a key in the local table. */
   readonly read: (key: string) => Version | undefined
   /**
-   * Whether the store has `members`. If so, a write appears in the table only after a majority has it, so a candidate
+   * Whether the store is embedded. If so, a write appears in the table only after a majority has it, so a candidate
    * does not need to wait for the acknowledgment.
    */
-  readonly hasMembers: boolean
+  readonly hasQuorum: boolean
   /** Whether every change to the table has been delivered. A snapshot's changes are delivered in several steps. */
   readonly isCurrent: () => boolean
   /** Whether an external server may be about to expire this node's session, and with it all local candidates. */
@@ -94,7 +95,7 @@ export interface CandidateOptions {
  * table, so only the next candidate reacts when a key is deleted. Candidates with a `concurrency` can hold a lock
  * together: see {@link RoleQueue}.
  *
- * With `members`, a role is a lease that the holder renews with one write per heartbeat. If no renewal commits, the
+ * In an embedded store, a role is a lease that the holder renews with one consistent read per heartbeat. Without that, the
  * holder steps down before any leader is allowed to revoke the role (see `role-rules.ts`). Receiving heartbeats is not
  * enough, because it proves neither that the leader can hear the holder nor that it is still the leader.
  *
@@ -103,7 +104,6 @@ export interface CandidateOptions {
 export class Candidates {
   /** Pending actions, in order. The caller removes them as it executes them. */
   actions: CandidateAction[] = []
-  readonly census = new RoleCensus()
   readonly #options: CandidateOptions
   readonly #queues = new Map<string, RoleQueue>()
   readonly #localCandidates = new Map<string, LocalCandidate>()
@@ -142,7 +142,7 @@ export class Candidates {
    * the precondition fails, the key is treated as written.
    */
   get expected(): 'absent' | undefined {
-    return this.#options.hasMembers ? 'absent' : undefined
+    return this.#options.hasQuorum ? 'absent' : undefined
   }
 
   /** Queues a local candidate. The caller must write the returned key as an ephemeral value and then call `written`. */
@@ -185,12 +185,9 @@ export class Candidates {
     if (queue === undefined) return false
 
     const removed = this.#queued.get(key)
-    if (this.#queued.delete(key)) this.census.removed(candidateNode(key))
+    this.#queued.delete(key)
     const added = version && { key, version, concurrency: parseConcurrency(key, queue) }
-    if (added !== undefined) {
-      this.#queued.set(key, added)
-      this.census.added(candidateNode(key))
-    }
+    if (added !== undefined) this.#queued.set(key, added)
 
     const roleQueue = getOrAdd(this.#queues, queue, () => new RoleQueue())
     const first = roleQueue.candidates[0]
@@ -219,7 +216,7 @@ export class Candidates {
 
   /** Checks the leases of held roles. Must be called four times per heartbeat. */
   tick(): void {
-    const { hasMembers, heartbeat } = this.#options
+    const { hasQuorum, heartbeat } = this.#options
     const now = this.#options.now()
     const wasFrozen = this.#pauses.tick(now)
     if (this.#isGrantDue) this.#grantAll()
@@ -231,15 +228,15 @@ export class Candidates {
       // before it starts serving.
       if (wasFrozen && own.isStarting) own.confirmedAt = now
 
-      const hasExpired = hasMembers ? this.#age(own) >= tenureMs(this.#options) : wasFrozen && !own.isStarting
+      const hasExpired = hasQuorum ? this.#age(own) >= tenureMs(this.#options) : wasFrozen && !own.isStarting
       if (hasExpired) this.#lose(key, own, wasFrozen ? 'frozen' : 'unconfirmed')
       else if (this.#options.isSessionExpiring?.()) this.#lose(key, own, 'expired')
       else if (hasNoLoader) this.#lose(key, own, 'no-loader')
-      else if (hasMembers && this.#age(own) >= heartbeat) this.#renew()
+      else if (hasQuorum && this.#age(own) >= heartbeat) this.#renew()
     }
   }
 
-  /** Records that the write for a `renew` action has been committed and applied locally, or has failed. */
+  /** Records that the read for a `renew` action has succeeded or failed. */
   renewed(isCommitted: boolean): void {
     const sentAt = this.#renewingSince
     this.#renewingSince = undefined
@@ -322,9 +319,9 @@ export class Candidates {
 
     const known = own.version
     own.version = version
-    if (own.state === 'joining' && version !== undefined && this.#options.hasMembers) own.state = 'waiting'
+    if (own.state === 'joining' && version !== undefined && this.#options.hasQuorum) own.state = 'waiting'
 
-    // After a partition, a key can get a newer version, which moves it back in the queue.
+    // A key that is written again gets a newer version, which moves it back in the queue.
     if (known !== undefined && !known.equals(version)) this.#lose(key, own, 'taken')
     if (version === undefined && own.state === 'waiting') this.#rejoin(key, own)
   }
@@ -362,7 +359,7 @@ export class Candidates {
     if (!version.equals(this.#options.read(key))) return false
 
     // Waiting candidates do not renew their lease, so the loader may be about to remove this candidate.
-    if (this.#options.hasMembers && this.#age(own) >= tenureMs(this.#options) / 2) {
+    if (this.#options.hasQuorum && this.#age(own) >= tenureMs(this.#options) / 2) {
       this.#isGrantDue = true
       this.#renew()
       return false

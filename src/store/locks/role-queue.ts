@@ -51,7 +51,7 @@ export class RoleQueue {
     if (added !== undefined) {
       const index = this.#indexAfter(added.version)
       this.#candidates.splice(index, 0, added)
-      // A snapshot or a merge reports keys in any order, so the holders must be determined again.
+      // A snapshot reports keys in any order, so the holders must be determined again.
       if (index < this.#admittedCount) {
         this.#admittedCount = 0
         this.#concurrencies.clear()

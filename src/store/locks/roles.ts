@@ -15,7 +15,7 @@ import {
   withTimeout,
 } from '../../base/wait.ts'
 import type { Change, Durability, SubmitOptions } from '../engine/engine.ts'
-import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'
+import { STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'
 import { StoreError } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { StoreCore } from '../values/store-core.ts'
@@ -29,9 +29,10 @@ import {
   type RoleKind,
 } from './candidates.ts'
 
+const NEVER_ABORTED = new AbortController().signal
 /** The delay before a failed write of a candidate's key is retried. */
 const RETRY_DELAY_MS = 1000
-/** A store with members that has had no loader for this many heartbeats is cut off. An election takes less time. */
+/** An embedded store that has had no loader for this many heartbeats is cut off. An election takes less time. */
 const CUT_OFF_HEARTBEATS = 2
 
 /** The handle passed to the holder of a lock or a singleton. */
@@ -74,15 +75,16 @@ interface HoldLimits extends HoldOptions {
 }
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
-  taken: 'the loader lost its connection to this node, or the store was merged after a network fault',
+  taken: 'the loader lost its connection to this node',
+  split: "this node's copy of the store is split",
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
-  unconfirmed: 'this node could not reach a majority of the members in time',
+  unconfirmed: 'this node could not reach a quorum in time',
   expired:
     'this node could not renew its lease in time. The server may be unreachable, or have failed over or lost data',
 }
 
-/** A store on a server has no loader, and is never merged. */
+/** A store on a server has no loader. */
 const SERVER_LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   ...LOSS_REASONS,
   taken: "this node's lease has ended on the server, or the server has failed over or lost data",
@@ -182,15 +184,16 @@ export class Roles {
   constructor(core: StoreCore, self: string, onLost: (error: Error) => void) {
     this.#core = core
     this.#onLost = onLost
-    const { heartbeat, lease, members } = core.options.engineOptions
+    const { heartbeat, lease } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
     const isCurrent = (): boolean => core.features.isCurrent()
     // The loader can still change while a closed store hands over its data.
     const isSessionExpiring = (): boolean => !core.closed && !core.features.session.isValid
     const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
-    const hasMembers = members !== undefined
-    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, now, read, isCurrent, isSessionExpiring })
+    const hasQuorum = core.options.engine.name === 'mesh'
+    this.#candidates = new Candidates({ client, heartbeat, lease, hasQuorum, now, read, isCurrent, isSessionExpiring })
+    core.splitListeners.add((error) => queueMicrotask(() => this.#endAll(error)))
   }
 
   /** The number of keys that candidates have in the store. */
@@ -200,7 +203,7 @@ export class Roles {
 
   /** Every role that currently has a holder. */
   get list(): Role[] {
-    return [...this.#candidates.roles()]
+    return this.#core.failure === undefined ? [...this.#candidates.roles()] : []
   }
 
   /** See {@link Candidates.wasRecentlyFrozen}. */
@@ -247,7 +250,7 @@ export class Roles {
   }
 
   holder(kind: RoleKind, name: string): Holder | undefined {
-    return this.#candidates.holder(kind, name)
+    return this.#core.failure === undefined ? this.#candidates.holder(kind, name) : undefined
   }
 
   /**
@@ -263,26 +266,6 @@ export class Roles {
     this.#candidates.tick()
     this.#runActions()
     return this.holder(kind, name)?.fence === fence
-  }
-
-  /**
-   * Whether a node that acts as the holder of a role can only have it from another side of a partition, because it has
-   * lost all of its roles in this copy of the store. Links heal before the sides merge, so such a node can be reachable,
-   * and would acknowledge calls that the merge discards.
-   *
-   * It is false for a node that this copy has never seen, which may be new. It is also false if this node may be the only
-   * one on its side, because its calls are then more likely to survive on the other side.
-   */
-  isOnOtherSide(node: string): boolean {
-    const { census } = this.#candidates
-    if (!census.isAbsent(node) || this.#core.closed) return false
-
-    const { engine, engineOptions } = this.#core.options
-    if (engine.name !== 'mesh' || engineOptions.members !== undefined) return false
-
-    // Without a loader, this copy would never learn that the node is back.
-    const { role } = this.#core.engine.status()
-    return role === 'follower' || (role !== 'alone' && census.size > 1)
   }
 
   /** Whether a node is queued for a role behind the holder. */
@@ -493,9 +476,8 @@ export class Roles {
 
   async #renew(): Promise<void> {
     try {
-      // No candidate has this key, so the write is a no-op.
-      const write = { kind: 'delete', key: ROLE_PREFIX } as const
-      await this.#core.engine.submit(write, { durability: 'majority', timeout: Number.POSITIVE_INFINITY })
+      // A consistent read waits for the end of the leader's log, so it sees a revocation that is still pending.
+      await this.#core.engine.catchUp(NEVER_ABORTED)
       this.#candidates.renewed(true)
     } catch {
       this.#candidates.renewed(false)
@@ -572,16 +554,26 @@ export class Roles {
     this.#onLost(error)
   }
 
-  /** Retries a write until it succeeds or the store is closed. */
+  /** The history that the store has continued does not know this node's candidates, so it may grant their roles. */
+  #endAll(error: StoreError): void {
+    for (const [key, request] of this.#requests) {
+      if (request.fence > 0) this.#lose(key, 'split')
+      else request.abort(error)
+    }
+    for (const { kind, name } of this.#candidates.roles())
+      this.#execute({ kind: 'changed', queue: queueId(kind, name) })
+  }
+
+  /** Retries a write until it succeeds, or the store is closed or split. */
   #retry(write: () => Promise<void>): void {
-    if (this.#core.closed) return
+    if (this.#core.closed || this.#core.failure !== undefined) return
     write().catch(() => this.#core.clock.after(RETRY_DELAY_MS, () => this.#retry(write)))
   }
 
   #rejectAttemptsIfCutOff(): void {
-    const { heartbeat, members } = this.#core.options.engineOptions
+    const { heartbeat } = this.#core.options.engineOptions
     const now = this.#core.clock.now()
-    if (members === undefined || now - (this.#loaderLostAt ?? now) < CUT_OFF_HEARTBEATS * heartbeat) return
+    if (this.#isOnServer || now - (this.#loaderLostAt ?? now) < CUT_OFF_HEARTBEATS * heartbeat) return
     for (const request of this.#requests.values()) {
       if (!request.isSingleAttempt || request.fence > 0) continue
       request.abort(

@@ -25,8 +25,8 @@ interface Client {
 /**
  * The process through which a service instance receives calls and sends replies.
  *
- * A call that was stuck in a cut link may have been answered on the other side of the partition, and this side has no
- * reply to deduplicate it with. So a late call runs only if its client still awaits it. A wall clock that is behind makes
+ * The client of a call that was stuck in a cut link may have given up long ago, and acted on that. So a late call runs
+ * only if its client still awaits it. A wall clock that is behind makes
  * calls look late, which costs a round trip.
  */
 export class ServiceEndpoint {

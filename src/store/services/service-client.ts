@@ -1,5 +1,4 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
-import { Callbacks } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { describeUnreachable } from '../../base/node-name.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
@@ -20,7 +19,7 @@ import type { Transaction } from './transaction.ts'
 /** The process group scope for service instances. Each instance joins the group named after its service. */
 export const SERVICE_SCOPE = 'tsunagi_service'
 
-/** Longer than a failover, which takes up to 6 s, or about 9 s with `members`. */
+/** Longer than a failover, which takes about 9 s in an embedded store. */
 const CALL_TIMEOUT_MS = 10_000
 
 /** A client that calls a service's instance on whichever node it runs. Returned by `node.service`. */
@@ -35,7 +34,7 @@ export class ServiceClient {
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
   #closed: TsunagiError | undefined
-  /** The most recently started instance that this node knows of, on its own side of a partition. */
+  /** The most recently started instance that this node knows of. */
   #instance: Pid | undefined
 
   /** Use `node.service`. */
@@ -66,16 +65,10 @@ export class ServiceClient {
       later: queueMicrotask,
     })
 
-    const view = candidateView(host, name)
-    this.#view = view
-    const isUsable = (pid: Pid | undefined): boolean =>
-      pid !== undefined && view.roles?.isOnOtherSide(pid.node) !== true
-    const find = (): void => this.#setInstance(this.#scope.members(name).findLast(isUsable))
-    view.listeners.add(() => {
-      if (!this.#scope.closed && !isUsable(this.#instance)) find()
-    })
+    this.#view = candidateView(host, name)
+    const find = (): void => this.#setInstance(this.#scope.members(name).at(-1))
     this.#scope.on('join', (group, pids) => {
-      if (group === name && isUsable(pids.at(-1))) this.#setInstance(pids.at(-1))
+      if (group === name) this.#setInstance(pids.at(-1))
     })
     this.#scope.on('leave', (group, pids) => {
       if (group === name && pids.some((left) => left.equals(this.#instance))) find()
@@ -207,19 +200,18 @@ interface CandidateView {
   role: string
   /** See `CallProcessor.blockingCall`. */
   blockingCall?: (() => Transaction | undefined) | undefined
-  readonly listeners: Callbacks<[]>
 }
 
 const views = new WeakMap<LocalNode, Map<string, CandidateView>>()
 
 function candidateView(host: LocalNode, name: string): CandidateView {
   const known = getOrAdd(views, host, () => new Map<string, CandidateView>())
-  return getOrAdd(known, name, () => ({ roles: undefined, role: '', listeners: new Callbacks() }))
+  return getOrAdd(known, name, () => ({ roles: undefined, role: '' }))
 }
 
 /**
- * Keeps a node's calls to a service on its own side of a partition, and from deadlocking the service, until the returned
- * function is called.
+ * Lets a node's calls to a service name the holder of its role when they time out, and keeps them from deadlocking the
+ * service, until the returned function is called.
  */
 export function steerCalls(
   host: LocalNode,
@@ -229,15 +221,12 @@ export function steerCalls(
   blockingCall: CandidateView['blockingCall'],
 ): () => void {
   const view = candidateView(host, name)
-  const unsubscribe = roles.onChange('singleton', role, () => view.listeners.call())
   view.roles = roles
   view.role = role
   view.blockingCall = blockingCall
   return () => {
-    unsubscribe()
     view.roles = undefined
     view.blockingCall = undefined
-    view.listeners.call()
   }
 }
 

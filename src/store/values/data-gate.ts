@@ -17,7 +17,7 @@ interface GatedStore {
 
 /**
  * Decides whether a missing key proves anything. It does not until this node has first received the store's data, nor
- * while an import is incomplete. A later outage changes nothing: the local copy is then merely stale.
+ * while an import is incomplete, nor once its copy is split. An outage changes nothing: the local copy is then merely stale.
  */
 export class DataGate {
   readonly #store: GatedStore
@@ -38,7 +38,7 @@ export class DataGate {
 
   get isOpen(): boolean {
     if (this.#engine.remote !== undefined) return this.#serverHasMarker === false
-    return this.#isLoaded && !this.isImporting
+    return this.#isLoaded && !this.isImporting && this.#engine.failure === undefined
   }
 
   get isImporting(): boolean {
@@ -52,17 +52,20 @@ export class DataGate {
     this.#hasData = true
   }
 
-  /** For a synchronous read. @throws TsunagiError `ERR_NOT_READY`, `ERR_BACKUP`, `ERR_CLOSED` */
+  /** For a synchronous read. @throws TsunagiError `ERR_NOT_READY`, `ERR_BACKUP`, `ERR_CLOSED`; StoreError `ERR_STORE_SPLIT` */
   check(method: string, alternative: string): void {
     if (this.isOpen) return
-    this.rejectIfImporting()
+    this.rejectIfUnusable()
     if (this.#store.closed) throw this.#store.closedError()
+    if (this.#engine.failure !== undefined) throw this.#engine.failure
     const problem = `store.${method}() was called before the store ${this.#store.options.name} had its data`
     throw new TsunagiError('ERR_NOT_READY', `${problem}. Await store.ready() first, or use ${alternative}()`)
   }
 
-  /** @throws TsunagiError `ERR_BACKUP` */
-  rejectIfImporting(): void {
+  /** @throws TsunagiError `ERR_BACKUP`; StoreError `ERR_STORE_SPLIT` */
+  rejectIfUnusable(): void {
+    const { failure } = this.#engine
+    if (failure !== undefined) throw failure
     if (this.isImporting) throw this.#importError()
   }
 
@@ -75,7 +78,7 @@ export class DataGate {
       if (!this.#isLoaded) await engine.ready(timeout === undefined ? { signal } : { timeout, signal })
       this.markLoaded()
     }
-    this.rejectIfImporting()
+    this.rejectIfUnusable()
   }
 
   /** See `Store.ready`. An import may still be running, so it gets the rest of the time. */
@@ -111,7 +114,7 @@ export class DataGate {
 
   get #isLoaded(): boolean {
     this.#hasData ||= this.#engine.hasData === true
-    return this.#hasData
+    return this.#hasData && this.#engine.failure === undefined
   }
 
   #importError(): TsunagiError {

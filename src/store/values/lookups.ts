@@ -44,7 +44,7 @@ export class Lookups {
     const { gate, opening } = this.#core
     if (opening !== undefined) return this.get(key, compute, await opening(options))
 
-    gate.rejectIfImporting()
+    gate.rejectIfUnusable()
     if (compute !== undefined || gate.isOpen) return this.#compute(key, compute, options)
     await gate.wait(options)
     return this.get(key, undefined, options)

@@ -5,6 +5,7 @@ import { type Deferred, deferred, pause, withTimeout } from '../../base/wait.ts'
 import type { StoreEngine } from '../engine/engine.ts'
 
 const RETRY_DELAY_MS = 100
+const FINAL_ERRORS = ['ERR_CLOSED', 'ERR_STORE_REFUSED', 'ERR_STORE_SPLIT'] as const
 
 type Engine = Pick<StoreEngine, 'catchUp' | 'status'>
 
@@ -85,7 +86,7 @@ export class ReadBarrier {
       try {
         return await this.#engine.catchUp(signal)
       } catch (error) {
-        if (hasCode(error, 'ERR_CLOSED') || hasCode(error, 'ERR_STORE_REFUSED')) throw error
+        if (FINAL_ERRORS.some((code) => hasCode(error, code))) throw error
         batch.lastError = error
       }
       await pause(RETRY_DELAY_MS, this.#clock, signal)

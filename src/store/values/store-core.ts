@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
+import { Callbacks } from '../../base/events.ts'
 import { PrefixIndex } from '../../base/prefix-index.ts'
 import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
@@ -9,7 +10,6 @@ import { submitAbortable } from '../engine/aborted-writes.ts'
 import type {
   Applied,
   Change,
-  Conflict,
   EngineFactory,
   EngineOptions,
   Entry,
@@ -89,11 +89,12 @@ export function withUnreadableValue<const Rest extends object>(
 export interface StoreEvents {
   /** A value on this node has changed. Keys in a namespace are prefixed with the namespace's name and U+0000. */
   change: [change: Change]
-  /** A value was discarded because the other side of a partition had also written the key. */
-  conflict: [conflict: Conflict]
   /** The loader has changed. `name` is undefined if there is no loader. */
   loader: [name: string | undefined]
-  /** The store cannot acknowledge writes, because its disk or its server failed. Values can still be read. */
+  /**
+   * The store cannot acknowledge writes, because its disk or its server failed. Values can still be read, unless the error is
+   * `ERR_STORE_SPLIT`.
+   */
   failed: [error: StoreError]
   /** The store can acknowledge writes again. */
   recovered: []
@@ -104,7 +105,6 @@ export interface StoreEvents {
 
 /** An event yielded by `store.events()`. */
 export type StoreEvent =
-  | { readonly type: 'conflict'; readonly conflict: Conflict }
   | { readonly type: 'loader'; readonly name: string | undefined }
   | { readonly type: 'failed'; readonly error: StoreError }
   | { readonly type: 'recovered' }
@@ -123,8 +123,6 @@ export interface StoreStats {
   readonly computed: number
   /** Computations that failed. */
   readonly failed: number
-  /** Values that were discarded after partitions. */
-  readonly conflicts: number
   /** Values that were evicted to make room. See the `maxEntries` option. */
   readonly evicted: number
 }
@@ -153,7 +151,6 @@ export class StoreCore {
     stale: 0,
     computed: 0,
     failed: 0,
-    conflicts: 0,
     evicted: 0,
   }
   /** For each running `clear`, the keys that this node has put since it was called. */
@@ -161,6 +158,8 @@ export class StoreCore {
   readonly pendingWrites = new PendingWrites()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
+  /** Called when this node's copy turns out to be split, for the reads that are still in progress. */
+  readonly splitListeners = new Callbacks<[error: StoreError]>()
   #engine: StoreEngine | undefined
   #features: EngineFeatures | undefined
   #barrier: ReadBarrier | undefined
@@ -200,6 +199,11 @@ export class StoreCore {
     return this.#engine?.opening
   }
 
+  /** See {@link StoreEngine.failure}. */
+  get failure(): StoreError | undefined {
+    return this.#engine?.failure
+  }
+
   /** Defined with `keep: 'none'`. */
   get remote(): RemoteValues | undefined {
     return this.#engine?.remote
@@ -235,9 +239,9 @@ export class StoreCore {
     return true
   }
 
-  /** The entry of a key, unless it has expired. */
+  /** The entry of a key, unless it has expired. A split copy has none, so that its gate rejects every read. */
   live(key: string): Entry | undefined {
-    const entry = this.#engine?.read(key)
+    const entry = this.failure === undefined ? this.#engine?.read(key) : undefined
     return entry === undefined || this.isExpired(entry) ? undefined : entry
   }
 
@@ -295,6 +299,7 @@ export class StoreCore {
       const entry = withValues && local.missingBytes !== undefined ? await this.readUnchecked(key) : local
       if (entry !== undefined) yield [key, entry]
     }
+    if (this.failure !== undefined) throw this.failure
   }
 
   /** @throws TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'` */

@@ -97,16 +97,19 @@ export class StoreWatch<T extends Sendable = Term>
     const listener = (change: Change): void => this.#changed(change)
     const removeListener = scope.isOneKey ? core.onKeyChange(prefix, listener) : core.onChange(listener, prefix)
     const removeCloser = core.onClose(() => this.close())
+    const removeSplitListener = core.splitListeners.add((error) => this.#fail(error))
     const onAbort = (): void => void this.return()
     addAbortCallback(scope.signal, onAbort)
     this.#stopListening = () => {
       subscription?.abort()
       removeListener()
       removeCloser()
+      removeSplitListener()
       removeAbortCallback(scope.signal, onAbort)
     }
 
     if (scope.signal?.aborted === true) onAbort()
+    else if (core.failure !== undefined) this.#fail(core.failure)
   }
 
   get closed(): boolean {

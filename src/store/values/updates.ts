@@ -129,7 +129,7 @@ export class Updates {
     try {
       const { opening } = this.#core
       if (opening !== undefined) {
-        await waitFor(updates, (timeout) => opening({ timeout }).then(() => this.#core.gate.rejectIfImporting()))
+        await waitFor(updates, (timeout) => opening({ timeout }).then(() => this.#core.gate.rejectIfUnusable()))
       }
       if (first.isForLoader && (await this.#increment(key, updates))) return true
       current = this.#core.engine.read(key)

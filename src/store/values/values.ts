@@ -54,8 +54,8 @@ const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
 /**
  * The values of a store, or of one of its namespaces.
  *
- * Without `members` or a server, operations are atomic only within each side of a network partition, and healing keeps
- * one side's value for each key. `docs/guarantees/stores.md` has the consistency of each operation.
+ * A node without a quorum serves local reads, and rejects writes with `ERR_NO_QUORUM`.
+ * `docs/guarantees/stores.md` has the consistency of each operation.
  */
 export class Values {
   readonly #core: StoreCore
@@ -473,7 +473,8 @@ export class Values {
    * Watches one key, the keys with a prefix, or all keys. Returns an async iterator that yields the existing values and
    * then every change. A slow reader gets only the latest change to each key.
    *
-   * @throws OptionError; TsunagiError `ERR_CLOSED`. The iterator throws `ERR_LIMIT` if too many changes were not read
+   * @throws OptionError; TsunagiError `ERR_CLOSED`. The iterator throws `ERR_LIMIT` if too many changes were not read,
+   *   and `ERR_STORE_SPLIT`
    */
   watch<T extends Sendable = Term>(options?: WatchOptions): StoreWatch<T>
   watch<T extends Sendable = Term>(key: Key, options?: Omit<WatchOptions, 'prefix'>): StoreWatch<T>
@@ -516,7 +517,7 @@ export class Values {
 
   /** Every write passes through here. None may run during an import, which could overwrite it. */
   #submitOptions(options: SubmitOptions): SubmitOptions {
-    this.#core.gate.rejectIfImporting()
+    this.#core.gate.rejectIfUnusable()
     return resolveSubmitOptions(options)
   }
 

@@ -1,11 +1,10 @@
 import { expect, it, vi } from 'vitest'
 import { keepChanges, rollBack } from '../../../src/actors/activation/turn-changes.ts'
 import { EXCLUSIVE, LocalTurn } from '../../../src/actors/runtime/turn.ts'
-import { ChangeWeight } from '../../../src/store/engine/actor-keys.ts'
 
 /** An actor whose alarm has both failed and crashed a host, and a turn that is about to end. */
 function setUp(turnFields: Partial<LocalTurn> = {}) {
-  const writes = { save: vi.fn(), clear: vi.fn(), noteRequest: vi.fn(), noteChange: vi.fn() }
+  const writes = { save: vi.fn(), clear: vi.fn() }
   const record = { ...writes, alarm: 100, alarmFailures: 2, alarmCrashes: 'crashed', state: 'old' }
   const state = { encode: vi.fn(), keep: vi.fn(), rollBack: vi.fn() }
   const problems = { alarmRecovered: vi.fn(), alarmFailed: vi.fn(), failed: vi.fn() }
@@ -65,19 +64,4 @@ it('an alarm that throws is stored as a failure, and no longer as a crash', () =
   const { record, undo } = setUp({ firesAlarm: true })
   undo()
   expect([record.alarmFailures, record.alarmCrashes, record.save.mock.calls.length]).toEqual([3, undefined, 1])
-})
-
-it.for([
-  ['a change of the state', {}, 'new', 100, [[ChangeWeight.state]], []],
-  ['a deletion', { deletesActor: true }, undefined, 100, [[ChangeWeight.state]], []],
-  ['a change of the alarm', {}, undefined, 200, [[ChangeWeight.alarm]], []],
-  ['a hook', { name: 'onReattach' }, 'new', 100, [], [[ChangeWeight.incidental]]],
-  ['background work', { queuedBy: {} }, 'new', 100, [], [[ChangeWeight.incidental]]],
-  ['a lost socket', { name: 'onClose' }, 'new', 100, [], []],
-] as const)('records the weight that a merge gives to %s', ([, fields, encoded, alarm, requests, changes]) => {
-  const { actor, keep, record, state } = setUp(fields as never)
-  state.encode.mockReturnValue(encoded)
-  actor.alarm = alarm
-  keep()
-  expect([record.noteRequest.mock.calls, record.noteChange.mock.calls]).toEqual([requests, changes])
 })

@@ -199,17 +199,4 @@ describe('a failover', () => {
     let id = 100
     await expect.poll(() => caller.actor<Log>('Log', `${id++}`).where(), EVENTUALLY).toBe(frozen.name)
   })
-
-  it('keeps the state of one side after a partition, in a single instance', async () => {
-    const { cluster, hosts } = await startHosts({ Log }, { hosts: 2, store: SHORT_LEASE })
-    const logs = hosts.map((host) => host.actor<Log>('Log', 'a', { timeout: 50_000 }))
-    await logs[0]?.add('before')
-
-    cluster.partition(hosts.slice(1))
-    await Promise.all(logs.map((log, side) => log.add(side)))
-    await cluster.heal()
-
-    await expect.poll(async () => new Set(await Promise.all(logs.map((log) => log.where()))).size, EVENTUALLY).toBe(1)
-    expect(await logs[1]?.items()).toEqual(['before', expect.any(Number)])
-  })
 })

@@ -333,20 +333,6 @@ describe('a socket', () => {
     await cluster.stop(gateway)
     await eventually(log).toEqual(['+ada', '-ada 1006'])
   })
-
-  it('works or is closed after both sides of a partition have run its actor', { tags: ['long'] }, async () => {
-    const { chat, cluster, hosts, join } = await startChat({ hosts: 2 })
-    const sockets = await Promise.all(hosts.map((host) => join(host.name, host)))
-    cluster.partition(hosts.slice(1))
-    for (const socket of sockets) socket.say('apart')
-    for (const socket of sockets) await eventually(() => socket.received).toContain('apart')
-
-    await cluster.heal()
-    await eventually(async () => {
-      await chat.announce('together')
-      return sockets.map(({ closeCode, received }) => closeCode === 1012 || received.includes('together'))
-    }).toEqual([true, true])
-  })
 })
 
 describe('the limits of a connection', () => {

@@ -213,6 +213,8 @@ describe('a frozen peer', { tags: ['long'], timeout: 60_000 }, () => {
     }
     const { logged, logger } = collectLogs()
     const { caller, cluster, hosts } = await startHosts({ Room }, { hosts: role === 'host' ? 2 : 1, node: { logger } })
+    // A third voter keeps the quorum.
+    if (role === 'host') await (await cluster.add()).store({ name: 'tsunagi_actor_store' }).ready()
     const frozen = role === 'host' ? hosts[0]! : await cluster.add()
     const sockets = range(6).map((id) => {
       const socket = new TestSocket()

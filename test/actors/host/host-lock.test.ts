@@ -35,7 +35,7 @@ it('does not delay an alarm that became due while the only host was frozen', asy
   await passUntil(node.actor<Reminder>('Reminder', 'a').remindAt(Date.now() + 2000))
 
   cluster.pause(node)
-  await pass(4500)
+  await pass(9000)
   cluster.resume(node)
   await pass(6000)
 

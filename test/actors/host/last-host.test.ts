@@ -230,6 +230,8 @@ describe('while the last host finishes its calls', () => {
 it('a host that has handed over serves its running calls again if its successor leaves', async () => {
   const { caller, hosts } = await startHosts({ Log }, { hosts: 2 })
   const [first, second] = hosts as [TsunagiNode, TsunagiNode]
+  // Otherwise, the successor would take the store's last vote with it.
+  await caller.store({ name: 'tsunagi_actor_store' }).ready()
   await Promise.all(range(20).map((id) => caller.actor<Log>('Log', `${id}`).add(0)))
   const finishCall = await startCall(caller, first)
 

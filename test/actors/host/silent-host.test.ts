@@ -7,7 +7,9 @@ import { Log, range, startHosts } from '../hosts.ts'
 
 /** Starts an actor on each id, and then adds a host that hashing prefers for some of them, but that goes silent. */
 async function startWithSilentHost(Class: typeof Log, clock: FakeClock) {
-  const { addHost, cluster, host } = await startHosts({ Log: Class }, { idleTimeout: 600_000, node: { clock } })
+  const { addHost, caller, cluster, host } = await startHosts({ Log: Class }, { idleTimeout: 600_000, node: { clock } })
+  // A third voter keeps the quorum.
+  await caller.store({ name: 'tsunagi_actor_store' }).ready()
   const ids = range(8).map(String)
   for (const id of ids) await host.actor<Log>('Log', id).add(0)
 

@@ -15,8 +15,7 @@ describe("a call's header", () => {
     expect(decodeHeader(term)).toEqual(header)
   })
 
-  it("may end with a socket's last change, and with fields that a later version adds", () => {
-    expect(decodeHeader([...term, 2, 'new'])).toEqual({ ...header, lastChange: 2 })
+  it('may end with fields that a later version adds', () => {
     expect(decodeHeader([...term, 'new'])).toEqual(header)
   })
 

@@ -11,7 +11,7 @@ import { randomRuns } from '../../support/random-runs.ts'
 
 const VALUES = [Buffer.alloc(10), Buffer.alloc(10), Buffer.alloc(400_000)]
 
-it('deletes all keys of deleted actors and no others, despite failures and merges, and then stops', async () => {
+it('deletes all keys of deleted actors and no others, despite failures and imports, and then stops', async () => {
   for (const random of randomRuns(15)) {
     const clock = new FakeClock()
     const entries = new Map<string, { bytes: Uint8Array; version: Version }>()
@@ -29,7 +29,7 @@ it('deletes all keys of deleted actors and no others, despite failures and merge
       put(TRASH_PREFIX + id, encode(`Room:${id}`))
       cleanup.changed(id, `Room:${id}`)
     }
-    /** A request can fail. Before it arrives, a merge can bring more keys of a deleted actor, and renew its marker. */
+    /** A request can fail. Before it arrives, an import can bring more keys of a deleted actor, and renew its marker. */
     const request = (): void => {
       if (random.chance(failureRate)) throw new Error('unavailable')
       if (deleted.length === 0 || !random.chance(failureRate)) return

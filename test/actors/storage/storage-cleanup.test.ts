@@ -130,7 +130,7 @@ describe('the cleanup of marked storage', () => {
     }
   })
 
-  it('keeps the keys if a merge has restored the record that uses them', async () => {
+  it('keeps the keys if an import has restored the record that uses them', async () => {
     expect(await keysAfterCleanup('marked')).toEqual([RECORD, KEY])
   })
 })

@@ -38,7 +38,7 @@ describe('moving the keys of storage B', () => {
   const MARKER = `${MERGE_PREFIX}B`
 
   /** A host on a store in memory. `beforeRequest` runs before each read and write. */
-  function mergingHost() {
+  function movingHost() {
     const clock = new FakeClock()
     const entries = new Map<string, { bytes: Buffer; version: Version }>()
     const beforeRequest = vi.fn()
@@ -106,7 +106,7 @@ describe('moving the keys of storage B', () => {
   }
 
   it('never replaces a key of the surviving storage, and fences the live instance', async () => {
-    const host = mergingHost()
+    const host = movingHost()
     host.setRecord('A')
     host.store('A', { both: 'winner' })
     host.store('B', { both: 'loser', only: 1 })
@@ -120,7 +120,7 @@ describe('moving the keys of storage B', () => {
   })
 
   it('continues past the first batch', async () => {
-    const host = mergingHost()
+    const host = movingHost()
     const values = Object.fromEntries(Array.from({ length: 201 }, (_, i) => [`key${i}`, i]))
     host.setRecord('A')
     host.store('B', values)
@@ -129,32 +129,8 @@ describe('moving the keys of storage B', () => {
     expect(host.stored('A')).toEqual(values)
   })
 
-  // A host that read the record before the marker would judge the renewed marker by the old record, and delete it.
-  describe.for([
-    ['is missing', undefined],
-    ['still names B', 'B'],
-  ] as const)('while the record %s', ([, storageId]) => {
-    it.for([1, 2, 3])('loses no key if a merge renews the marker before request %i', async (step) => {
-      const host = mergingHost()
-      if (storageId !== undefined) host.setRecord(storageId)
-      host.store('B', { only: 1 })
-      host.beforeRequest.mockImplementation(() => {
-        if (host.beforeRequest.mock.calls.length !== step) return
-        host.setRecord('A')
-        host.mark()
-      })
-      host.mark()
-      await host.settle()
-
-      expect(host.stored('A')).toEqual({ only: 1 })
-      expect([host.entries.has(MARKER), host.entries.has(`${TRASH_PREFIX}B`)]).toEqual([false, false])
-      expect(host.holdBack).toHaveBeenCalledOnce()
-      expect(host.problems.failed).not.toHaveBeenCalled()
-    })
-  })
-
   it('leaves the keys in place if the record names B', async () => {
-    const host = mergingHost()
+    const host = movingHost()
     host.setRecord('B')
     host.store('B', { only: 1 })
     host.mark()
@@ -163,15 +139,15 @@ describe('moving the keys of storage B', () => {
   })
 
   it('marks the keys as trash if the actor was deleted', async () => {
-    const host = mergingHost()
+    const host = movingHost()
     host.store('B', { only: 1 })
     host.mark()
     await host.settle()
     expect([...host.entries.keys()]).toEqual([`${storagePrefix('B')}only`, `${TRASH_PREFIX}B`])
   })
 
-  it('starts again when a later merge marks the same storage', async () => {
-    const host = mergingHost()
+  it('starts again when an import marks the same storage', async () => {
+    const host = movingHost()
     host.setRecord('A')
     for (const key of ['first', 'second']) {
       host.store('B', { [key]: 1 })
@@ -182,7 +158,7 @@ describe('moving the keys of storage B', () => {
   })
 
   it('reports a failure and retries each second, until the host closes', async () => {
-    const host = mergingHost()
+    const host = movingHost()
     host.beforeRequest.mockImplementation(() => {
       throw new Error('no loader')
     })

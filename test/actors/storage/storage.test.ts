@@ -1,6 +1,5 @@
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
-import { createLogger } from '../../../src/base/logger.ts'
 import { StorageActor, type StorageListOptions, type TsunagiNode } from '../../../src/index.ts'
 import { startExport } from '../../../src/store/backup/store-export.ts'
 import { StoreImport } from '../../../src/store/backup/store-import.ts'
@@ -131,7 +130,9 @@ function testEngine(options: () => TestClusterOptions): void {
 
     const core = coreOf(target.host)
     const plan = { checksum: '', fence: info.fence, heads: [], functions: [], restart: false }
-    await new StoreImport(core, { raiseFence: async () => {} }, plan).write(entries)
+    const restore = new StoreImport(core, { raiseFence: async () => {} }, plan)
+    await restore.write(entries)
+    await restore.finish()
     const version = await target.shelf.version()
     expect(await target.shelf.keys()).toEqual([`a${version}`, ...MANY, `z${version}`])
   })
@@ -181,26 +182,6 @@ describe("an actor's storage", () => {
 
   it('works without a host', async () => {
     expect(await new Shelf().keys({ reverse: true }, { a: 1, b: 2, c: undefined })).toEqual(['b', 'a'])
-  })
-
-  it('combines the keys of both sides of a partition, and says so', { tags: ['long'] }, async () => {
-    const logged: string[] = []
-    const node = { logger: createLogger((_, __, message) => logged.push(message)) }
-    const { cluster, hosts, host } = await startHosts(
-      { Shelf },
-      { hosts: 2, node, store: { heartbeat: 200, lease: 1500 } },
-    )
-    const shelf = (on: TsunagiNode, id: string) => on.actor<Shelf>('Shelf', id, { timeout: 50_000 })
-    await shelf(host, 'old').keys({}, { before: 1 })
-
-    cluster.partition(hosts.slice(1))
-    await Promise.all(hosts.flatMap((on, side) => ['old', 'new'].map((id) => shelf(on, id).keys({}, { [side]: 1 }))))
-    await cluster.heal()
-
-    await expect.poll(() => shelf(host, 'old').keys(), EVENTUALLY).toEqual(['0', '1', 'before'])
-    await expect.poll(() => logged.join('\n'), EVENTUALLY).toMatch(/actor Shelf:.* may combine keys/)
-    await expect.poll(() => countKeys(host, STORAGE_PREFIX), EVENTUALLY).toBe(5)
-    expect(await shelf(host, 'new').keys()).toEqual(['0', '1'])
   })
 })
 

@@ -8,7 +8,7 @@ it.for([
   ['starts afresh if this host has only dropped the actor', 'own', undefined],
 ] as const)('a task that replaces a suspect %s', ([, abandonedBy, crashes]) => {
   const environment = { lockEndedAt: () => 0, wallClock: () => 0 } as unknown as HostEnvironment
-  const claim = { abandonedBy, owner: 'own', wasMerged: false }
+  const claim = { abandonedBy, owner: 'own' }
   const guard = new CrashGuard(environment, 2, claim, {} as never)
   const task = { id: 'send', dueAt: 0, fence: 2, position: 'f' } as LoadedTask
 
@@ -20,7 +20,7 @@ it.for([
 function afterCrash() {
   const state = { now: 0, isOnlyCopy: false }
   const environment = { lockEndedAt: () => 0, wallClock: () => state.now, isOnlyCopy: () => state.isOnlyCopy }
-  const claim = { abandonedBy: 'lost', owner: 'own', wasMerged: false }
+  const claim = { abandonedBy: 'lost', owner: 'own' }
   const guard = new CrashGuard(environment as never, 2, claim, { f: 2 } as never)
   return { guard, state, task: { id: 'send:1', dueAt: 0, fence: 1, position: 'f' } as LoadedTask }
 }
@@ -63,11 +63,10 @@ it('the delay after a crash doubles from 30 seconds to 15 minutes, plus up to ha
 
 it.for([
   ['has only dropped the actor', { abandonedBy: 'own' }, false],
-  ['was on the other side of a merge', { wasMerged: true }, false],
   ['has taken a new lock', {}, true],
 ] as const)('blames no task for a previous host that %s', ([, overrides, survived]) => {
   const environment = { lockEndedAt: () => 0, wallClock: () => 0, hasSurvived: () => survived }
-  const claim = { abandonedBy: 'lost', owner: 'own', wasMerged: false, ...overrides }
+  const claim = { abandonedBy: 'lost', owner: 'own', ...overrides }
   const guard = new CrashGuard(environment as never, 2, claim, { f: 2 } as never)
   expect(guard.judge({ ...afterCrash().task, mark: { startedBy: 1, crashes: 0 } })).toBe('interrupted')
 })

@@ -150,7 +150,7 @@ describe('a task that crashes its host', () => {
     await call((actor) => actor.background(() => deferred().promise))
     for (const _ of range(2)) {
       cluster.pause(host)
-      await pass(4500)
+      await pass(9000)
       cluster.resume(host)
       await pass(15_000)
     }
@@ -280,9 +280,10 @@ describe('operators', () => {
 
 describe.for(['repeating task', 'running task', 'running alarm'])('a %s in a partition', (kind) => {
   it.for([0, 2])('is not blamed for a crash after host %i was cut off', { tags: ['long'] }, async (index) => {
-    const ran = new Set<string>()
+    /** The host of each actor's latest run. */
+    const ran = new Map<string, string>()
     class Worker extends Actor {
-      readonly #repeating = defineTask(this, 'repeating', () => ran.add(this.id) && this.start())
+      readonly #repeating = defineTask(this, 'repeating', () => ran.set(this.id, this.node.name) && this.start())
       readonly #running = defineTask(this, 'running', () => this.onAlarm(), { background: true })
       start(): void {
         if (kind === 'repeating task') this.#repeating.schedule(undefined, { key: 'k', delay: 2000 })
@@ -290,7 +291,7 @@ describe.for(['repeating task', 'running task', 'running alarm'])('a %s in a par
         else this.setAlarm(1)
       }
       protected override onAlarm() {
-        ran.add(this.id)
+        ran.set(this.id, this.node.name)
         return deferred().promise
       }
     }
@@ -298,13 +299,16 @@ describe.for(['repeating task', 'running task', 'running alarm'])('a %s in a par
     for (const id of range(12)) await caller.actor<Worker>('Worker', `${id}`).start()
     await until(() => ran.size === 12)
 
-    cluster.partition(hosts.slice(index, index + 1), { silent: true })
-    await pass(15_000)
+    const cutOff = hosts[index] as TsunagiNode
+    expect([...ran.values()]).toContain(cutOff.name)
+    cluster.partition([cutOff], { silent: true })
+    await until(() => ![...ran.values()].includes(cutOff.name), 25_000)
+
     ran.clear()
     await Promise.all([cluster.heal(), pass(15_000)])
 
     expect(logged.filter((line) => line.includes('its host was lost'))).toEqual([])
-    expect(ran.size).toBe(12)
+    if (kind === 'repeating task') expect(ran.size).toBe(12)
   })
 })
 

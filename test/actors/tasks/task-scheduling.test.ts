@@ -4,7 +4,6 @@ import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Actor, defineTask } from '../../../src/index.ts'
-import { ChangeWeight } from '../../../src/store/engine/actor-keys.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { EVENTUALLY, liveActors, range, startHosts } from '../hosts.ts'
 import { startObservedHost } from '../observed-host.ts'
@@ -257,21 +256,6 @@ describe('background tasks', () => {
 
     expect(attempts).toEqual([1, 1, 1, 1, 2, 2, 2, 2])
     expect(Math.max(...commits.mock.results.map(({ value }) => value?.bytes ?? 0))).toBeLessThan(2_000_000)
-  })
-})
-
-describe('the weight of a change in a merge', () => {
-  it.for<[string, number, Body]>([
-    ['a foreground task', ChangeWeight.incidental, (actor) => actor.foreground(actor.change)],
-    ['a background task', ChangeWeight.incidental, (actor) => actor.background(() => actor.exclusive(actor.change))],
-    ['the work of a call', ChangeWeight.state, (actor) => actor.inBackground(() => actor.exclusive(actor.change))],
-  ])('of %s is %i', async ([, weight, body]) => {
-    const { call, pass } = await start()
-    await call((actor) => actor.change())
-    const noted = vi.spyOn(ActorRecord.prototype, 'noteChange')
-    await call(body)
-    await pass(1000)
-    expect(Math.max(...noted.mock.calls.flat())).toBe(weight)
   })
 })
 

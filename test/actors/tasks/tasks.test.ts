@@ -240,31 +240,12 @@ describe('tasks', () => {
     class Empty extends Actor {}
     const { Agenda, ran } = defineAgenda()
     const { agenda, host, logged } = await start()
-    await Promise.all([agenda.note('kept', { delay: 200 }), agenda.read()])
+    await Promise.all([agenda.note('kept', { delay: 3000 }), agenda.read()])
     await host.hostActors({ Agenda: Empty }, { replace: true })
     await expect.poll(() => logged[0], EVENTUALLY).toContain('the class defines no task note')
 
     await host.hostActors({ Agenda }, { replace: true })
     await expect.poll(() => ran, EVENTUALLY).toEqual(['kept'])
-  })
-
-  it('of both sides run after a partition', { tags: ['long'] }, async () => {
-    const { agendaOn, cluster, hosts, ran } = await start({ hosts: 2, idleTimeout: 50 })
-    const [a, b] = hosts as [TsunagiNode, TsunagiNode]
-    for (const id of ['1', '2']) await agendaOn(a, id).note('never', { delay: HOUR })
-    cluster.partition([a])
-
-    const at = Date.now() + 15_000
-    for (const [soon, late, id] of [
-      [a, b, '1'],
-      [b, a, '2'],
-    ] as const) {
-      await agendaOn(soon, id).note(id, { at })
-      await agendaOn(late, id).note('never', { delay: HOUR })
-    }
-    await expect.poll(() => liveActors(a, b), EVENTUALLY).toBe(0)
-    await cluster.heal()
-    await expect.poll(() => ran.toSorted(), EVENTUALLY).toEqual(['1', '2'])
   })
 })
 

@@ -1,7 +1,6 @@
 /** @module-tag isolated */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClientMonitor } from '../../../src/adapters/bullmq/clients.ts'
-import { Predecessors } from '../../../src/adapters/bullmq/predecessors.ts'
 import type { ProbeResult } from '../../../src/base/port-probe.ts'
 import { fakeNode } from './fake-node.ts'
 
@@ -77,34 +76,5 @@ describe('a client with active jobs', () => {
     expect(exited).toEqual([])
     for (let i = 0; i < 2; i++) monitor.recordRequest('a@host 0 second')
     expect(exited).toEqual([CLIENT])
-  })
-})
-
-describe('the previous server', () => {
-  function setUp() {
-    const fake = fakeNode()
-    fake.join('queues', 'a@host')
-    const predecessors = new Predecessors(fake.node, 'queues')
-    return { ...fake, mayBeServing: (name: string) => predecessors.mayBeServing(`${name}@host 0 x`, signal) }
-  }
-
-  it('may be serving only if it was seen serving these queues on another node, and has not exited', async () => {
-    const { join, mayBeServing } = setUp()
-    for (const name of ['b@host', 'self@host']) join('queues', name)
-    join('other service', 'c@host')
-    expect(await Promise.all(['a', 'b', 'c', 'self'].map(mayBeServing))).toEqual([true, true, false, false])
-    probeResult = 'refused'
-    expect(await mayBeServing('a')).toBe(false)
-  })
-
-  it('has stopped if it leaves its group while it is connected, even during a probe', async () => {
-    const { connected, leave, mayBeServing } = setUp()
-    leave('queues', 'a@host')
-    connected.add('a@host')
-    leave('other service', 'a@host')
-    expect(await mayBeServing('a')).toBe(true)
-    const probed = mayBeServing('a')
-    leave('queues', 'a@host')
-    expect(await probed).toBe(false)
   })
 })

@@ -1,4 +1,3 @@
-import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -9,7 +8,7 @@ export function fakeNode() {
   const connected = new Set<string>()
   const groups = new Map<string, { node: string }[]>()
   const members = (group: string) => groups.get(group) ?? []
-  const scope = Object.assign(new EventEmitter(), { members, groups: () => [...groups.keys()] })
+  const scope = { members, groups: () => [...groups.keys()] }
   const node = { name: 'self@host', clock, nodes: () => [...connected], pg: () => scope, spawn() {} }
 
   return {
@@ -18,14 +17,6 @@ export function fakeNode() {
     node: node as unknown as TsunagiNode,
     join(group: string, name: string): void {
       groups.set(group, [...members(group), { node: name }])
-      scope.emit('join', group, [{ node: name }])
-    },
-    leave(group: string, name: string): void {
-      groups.set(
-        group,
-        members(group).filter((pid) => pid.node !== name),
-      )
-      scope.emit('leave', group, [{ node: name }])
     },
     /** Advances the clock, and lets promises settle before and after. */
     async advance(ms: number): Promise<void> {

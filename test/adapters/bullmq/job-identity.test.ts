@@ -21,7 +21,7 @@ async function takeJob(queue: ReturnType<typeof newQueue>): Promise<Job> {
   return (await worker.getNextJob('token')) as Job
 }
 
-// An obliterated queue counts from 1 again, as a cluster that has started separately does.
+// An obliterated queue counts from 1 again, as a store that has lost its data does.
 describe.each(['added', 'read', 'running', 'running with a custom id'])('a job that was %s', (kind) => {
   it('cannot change or read another job that has its id', async () => {
     const queue = newQueue()

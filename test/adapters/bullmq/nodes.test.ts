@@ -134,14 +134,14 @@ describe('the queues of several nodes', () => {
     await using cluster = await Cluster.create()
     const other = await cluster.start('other')
     await using one = closing(new Queue('jobs', { connection: other }, createTsunagiBackend))
-    await one.it.add('lost', {})
+    await one.it.add('before', {})
     const member = await cluster.start('member', { connectTo: [other.name] })
     const members = { node: member, members: [member.name] }
     await using two = closing(new Queue('jobs', { connection: members }, createTsunagiBackend))
     await expect.poll(() => cluster.lines('error', 'Set the same `members` in all processes'), SOON).toHaveLength(1)
     await expect.poll(() => other.service('bullmq_queues').node, SOON).toBe(member.name)
-    await two.it.add('kept', {})
-    expect((await one.it.getWaiting()).map(({ name }) => name)).toEqual(['kept'])
+    await two.it.add('after', {})
+    expect((await one.it.getWaiting()).map(({ name }) => name)).toEqual(['before', 'after'])
   })
 
   it('reject conflicting options and oversized data', async () => {

@@ -223,14 +223,13 @@ it('a local call with too many terms fails instead of timing out', async () => {
   for (const send of [asArgument, asResult]) await expect(send(costly)).rejects.toThrow('limits.termCount')
 })
 
-it("an actor's stored result keeps its long keys, and is an error for an older host", () => {
+it("an actor's stored result keeps its long keys", () => {
   const header = { caller: 1, number: 1, previous: 0, oldest: 1 } as CallHeader
   const result = encodeCallValue({ ['k'.repeat(256)]: 1 }, undefined)
   const cache = new ReplyCache([])
   cache.add(header, false, result as never, true, 0)
 
   const stored = decodeValue(encodeValue(cache.toStored()).bytes) as StoredReplies[]
-  expect(stored[0]?.[3][0]?.slice(0, 3)).toMatchObject([1, true, { code: 'ERR_UNSUPPORTED' }])
   expect(new ReplyCache(stored).check(header)).toStrictEqual([1, false, new AnyKeysTerm(result.bytes, [], [])])
 })
 

@@ -312,14 +312,17 @@ describe('a file: URL', () => {
     expect(readdirSync(home.path).sort()).toEqual(['backup.jsonl', 'member'])
   })
 
-  it('includes the directories of all processes that shared the path', async () => {
+  it('exports the folders of two stores that shared the path only one at a time', async () => {
     for (const alive of ['first', 'second']) {
       const store = await open(alive, { directory: join(home.path, alive) })
       await store.put(alive, true)
       await store.close()
     }
     cpSync(join(home.path, 'second'), join(home.path, 'first', 'process-2'), { recursive: true })
-    expect(await succeed('export', `file:${home.path}/first`)).toContain('exported 2 keys')
+    expect(await fail('export', `file:${home.path}/first`)).toContain(`file:${home.path}/first/process-1`)
+    for (const folder of ['process-1', 'process-2']) {
+      expect(await succeed('export', `file:${home.path}/first/${folder}`)).toContain('exported 1 key')
+    }
   })
 
   it('does not export an empty backup from a wrong path', async () => {

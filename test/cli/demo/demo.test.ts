@@ -1,4 +1,5 @@
 /** @module-tag long */
+import { readdirSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import type { NodesView } from '../../../src/observe/schema/view.ts'
@@ -26,8 +27,11 @@ async function occupy(port: number): Promise<AsyncDisposable & { readonly port: 
 }
 
 describe('tsunagi demo', () => {
-  it('prints every step, and leaves no process behind', { timeout: 120_000 }, async () => {
-    const { code, text, output } = await runCommand(['demo', '--once', '--json'])
+  it('prints every step, and leaves no process or data behind', { timeout: 120_000 }, async () => {
+    using home = new Home()
+    // Under a test runner, stores would default to memory anyway.
+    const env = { VITEST: '', NODE_ENV: '', XDG_STATE_HOME: `${home.path}/state` }
+    const { code, text, output } = await runCommand(['demo', '--once', '--json'], { home, env })
     expect(code, text).toBe(0)
     const lines = output.map((line) => JSON.parse(line))
     const steps = lines.filter((line) => 'title' in line).map(({ step }) => step)
@@ -35,7 +39,7 @@ describe('tsunagi demo', () => {
     const said = (step: string) => lines.filter((line) => line.step === step && 'text' in line).map(({ text }) => text)
     expect(said('publish')[0]).toMatch(/^haru \d+\.\d °C, natsu \d+\.\d °C, aki \d+\.\d °C$/)
     expect(said('store').filter((line: string) => line.endsWith(', computed here'))).toHaveLength(1)
-    expect(said('store').slice(3)).toEqual([', defined here', '', ''].map((end) => `call('sum', [1, 4]) -> 5${end}`))
+    expect(said('store').slice(3)).toEqual(["define('sum') -> ok", ...new Array(2).fill("run('sum', [1, 4]) -> 5")])
     const libraries = lines.flatMap(({ library }) => library ?? [])
     expect(libraries).toEqual(['Barnacle', 'KantanCluster', 'Clustorage', 'gen_cluster', 'interconnect_nodes'])
     expect(said('call')[0]).toBe("quote('tea', 2) -> '2 tea for 9 at haru@127.0.0.1'")
@@ -44,6 +48,7 @@ describe('tsunagi demo', () => {
     const beam = hasTool('erl') ? /^(Elixir|Erlang) without any libraries: .*\{:?add, 10\}\) -> 10$/ : /^skipped/
     expect(said('beam')[0]).toMatch(beam)
     expect(pidsIn(text)).toHaveLength(4)
+    expect(readdirSync(home.path)).not.toContain('state')
     expect(pidsIn(text).filter(isAlive)).toEqual([])
   })
 
@@ -60,7 +65,7 @@ describe('tsunagi demo', () => {
       expect.arrayContaining([
         "get('hello') -> world, computed here",
         "get('hello') -> world",
-        "call('sum', [1,4]) -> 5, defined here",
+        "run('sum', [31, 82]) -> 113",
       ]),
     )
     expect(pidsIn(text)).toHaveLength(5)

@@ -20,6 +20,8 @@ const A = 'app@10.0.0.1'
 const B = 'app@10.0.0.2'
 const C = 'app@10.0.0.3'
 const self = 'app@10.0.0.9'
+/** The service never lists it, so it does not count as a starting pod, which also finds the unready ones. */
+const client = 'client@10.0.0.9'
 const longWait = { timeout: 20_000 }
 // The pauses between watches are short, and use real time here.
 const clock = systemClock
@@ -60,7 +62,7 @@ describeTools('kubernetes', ['openssl'], () => {
 
   it('lists from the cache, watches from there with bookmarks, and finds all changes of pods', async () => {
     await using api = await KubeApi.open(two)
-    await using node = new Follower(pods(api), { self })
+    await using node = new Follower(pods(api, { basename: 'app' }), { self: client })
     await node.sees(A, B)
     await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
     expect(api.asked).toEqual([
@@ -511,23 +513,23 @@ describeTools('kubernetes', ['openssl'], () => {
       const published = (ip: string) => endpoint(ip, { conditions: { ready: true, serving: false } })
       const terminating = (ip: string) => endpoint(ip, { conditions: { serving: true, terminating: true } })
 
-      it('finds terminating endpoints with a strict bootstrap until a published pod is serving', async () => {
+      it('finds terminating endpoints until a published pod is serving', async () => {
         await using api = await KubeApi.open([slice('nodes', [terminating('127.0.0.1'), published('127.0.0.9')])])
-        await using node = new Follower(endpoints(api), { self }, { isStrict: () => true, reportSelf: vi.fn() })
+        await using node = new Follower(endpoints(api), { self }, { reportSelf: vi.fn() })
         await node.sees('app@127.0.0.1', self)
 
         api.put(slice('nodes', [terminating('127.0.0.1'), endpoint('127.0.0.9')]))
         await node.sees(self)
       })
 
-      it('finds all endpoints with a strict bootstrap, but only until the pod has been ready', async () => {
+      it('finds all endpoints, but only until the pod has been ready', async () => {
         const others = [
           unready('127.0.0.1'),
           endpoint('127.0.0.2', { conditions: { ready: false, terminating: true } }),
         ]
         await using api = await KubeApi.open([slice('others', others)])
         const reportSelf = vi.fn()
-        await using node = new Follower(endpoints(api), { self }, { isStrict: () => true, reportSelf })
+        await using node = new Follower(endpoints(api), { self }, { reportSelf })
         await node.sees('app@127.0.0.1', 'app@127.0.0.2')
         expect(reportSelf).toHaveBeenLastCalledWith(false)
 
@@ -541,10 +543,10 @@ describeTools('kubernetes', ['openssl'], () => {
         await node.sees()
       })
 
-      it('finds terminating pods by their labels with a strict bootstrap, until the pod is ready', async () => {
+      it('finds terminating pods by their labels, until the pod is ready', async () => {
         const metadata = { deletionTimestamp: '2026-01-01T00:00:00Z' }
         await using api = await KubeApi.open([pod('old', '127.0.0.1', { metadata }), pod('own', '127.0.0.9')])
-        await using node = new Follower(pods(api), { self }, { isStrict: () => true, reportSelf: vi.fn() })
+        await using node = new Follower(pods(api), { self }, { reportSelf: vi.fn() })
         await node.sees('app@127.0.0.1', self)
 
         api.put(pod('own', '127.0.0.9', { status: { conditions: [{ type: 'Ready', status: 'True' }] } }))
@@ -559,29 +561,10 @@ describeTools('kubernetes', ['openssl'], () => {
         await using cluster = await Cluster.create()
         const node = await cluster.start('app', { name: self, topologies: { k8s: { strategy: strategy(api) } } })
         const { bootstrap } = internalsOf(node).initialDiscovery
-        await vi.waitFor(() => expect(bootstrap.doubt).toContain('own address'), longWait)
+        await vi.waitFor(() => expect(bootstrap.doubt).toContain('finds no node'), longWait)
 
         api.put(own)
         await vi.waitFor(() => expect(bootstrap.doubt).toBeUndefined(), longWait)
-      })
-
-      it.each([
-        ['once if pods start together', ['publishNotReadyAddresses'], [unready('127.0.0.1'), unready('127.0.0.9')]],
-        ['of nothing if a pod starts alone', [], [unready('127.0.0.9')]],
-        ['of nothing beside a ready pod', [], [unready('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
-        ['once beside a terminating pod', ['strict'], [terminating('127.0.0.1'), unready('127.0.0.9')]],
-        ['once if published beside a terminating pod', ['strict'], [terminating('127.0.0.1'), published('127.0.0.9')]],
-        ['of nothing in a rollout', [], [terminating('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
-      ])('warns %s', async (_name, advice, listed) => {
-        await using api = await KubeApi.open([slice('nodes', listed)])
-        await using node = new Follower(endpoints(api), { self })
-        const warn = vi.spyOn(node.log, 'warn')
-        await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
-        api.put(slice('nodes', [...listed].reverse()))
-        api.put(slice('nodes', [endpoint('127.0.0.3')]))
-        await node.sees('app@127.0.0.3')
-
-        expect(warn.mock.calls).toEqual(advice.map((text) => [expect.anything(), expect.stringContaining(text)]))
       })
     })
 
@@ -594,7 +577,8 @@ describeTools('kubernetes', ['openssl'], () => {
           endpoint('10.0.0.5', { conditions: { ready: true, terminating: true } }),
         ]),
       ])
-      await using node = new Follower(endpoints(api, { selector: 'tier=back', namespace: 'other' }), { self })
+      const strategy = endpoints(api, { selector: 'tier=back', namespace: 'other', basename: 'app' })
+      await using node = new Follower(strategy, { self: client })
       await node.sees(A, B, C)
       expect(api.asked[0]).toMatchObject({
         path: '/apis/discovery.k8s.io/v1/namespaces/other/endpointslices',

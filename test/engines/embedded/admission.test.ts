@@ -13,7 +13,7 @@ it('each peer has its own limit of pending checks, and both allowed and refused 
     let verdict = deferred()
     const host = { serviceHost: { limits: { storeRequests: LIMIT } } }
     const context = { host, guarded: 'guarded', admit: () => verdict.promise } as unknown as EngineContext
-    const admission = new Admission(context, { read: () => ({ value: 1, shared: true }) })
+    const admission = new Admission(context, { read: () => 1 })
     const pending: { peer: string; verdict: Deferred<void>; result: Promise<{ code: string } | undefined> }[] = []
 
     for (let step = 0; step < 60; step++) {
@@ -43,7 +43,7 @@ it('only guarded keys are checked, wherever they are in a batch, and they cannot
   const host = { name: 'self', serviceHost: { limits: { storeRequests: LIMIT } } }
   const admit = async ({ kind, key }: Put | Delete, node: string) => void checked.push(`${node} ${kind} ${key}`)
   const context = { host, guarded: 'guarded', admit } as unknown as EngineContext
-  const admission = new Admission(context, { read: () => ({ value: 1, shared: true }) })
+  const admission = new Admission(context, { read: () => 1 })
   const writes = ['plain', 'guarded:1'].map((key) => ({ kind: 'put', key, value: 1, bytes: Buffer.alloc(1) }) as const)
   const operations = [
     { kind: 'write', writes },

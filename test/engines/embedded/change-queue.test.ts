@@ -8,7 +8,7 @@ it('changes and snapshots are delivered once, in order and within the budget, ho
     let [added, delivered, misplaced] = [0, 0, 0]
     const change = () => ({ key: `${added++}` }) as TableChange
     const listener = ({ key }: TableChange) => (misplaced += key === `${delivered++}` ? 0 : 1)
-    const queue = new ChangeQueue({ change: listener, conflict: () => {} })
+    const queue = new ChangeQueue(listener)
 
     for (const backlog of [10, 6000, 10]) {
       queue.add({ kind: 'replaced', changes: [change(), undefined, change()].values() })

@@ -4,7 +4,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
-import { staticNodes } from '../../../src/cluster/index.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { EngineOptions } from '../../../src/store/engine/engine.ts'
 import { StoreError } from '../../../src/store/engine/store-error.ts'
@@ -13,12 +12,16 @@ import { type Actor, Stage } from './stage.ts'
 
 const WAIT = { timeout: 30_000 }
 
+async function threeNodes(stage: Stage): Promise<TsunagiNode[]> {
+  return [await stage.node('a'), await stage.node('b'), await stage.node('c')]
+}
+
 async function three(
   stage: Stage,
   options: Partial<EngineOptions> = {},
   members = true,
 ): Promise<[Actor, Actor, Actor]> {
-  const nodes = [await stage.node('a'), await stage.node('b'), await stage.node('c')]
+  const nodes = await threeNodes(stage)
   const names = nodes.map(({ name }) => name)
   const actors = nodes.map((node) => stage.open(node, { ...(members ? { members: names } : {}), ...options }))
   await Promise.all(actors.map(({ engine }) => engine.ready({ ...WAIT, nodes: 2 })))
@@ -143,7 +146,7 @@ describe.each([
     expect((await (await last).complete('at last', WAIT)).value).toBe('at last')
   })
 
-  it('stores the result of a computation whose loader has closed only if no deletion can have been missed', async () => {
+  it('stores the result of a computation whose loader has closed, unless the key was written meanwhile', async () => {
     await using stage = new Stage()
     const actors = await three(stage, {}, members)
     const loader = actors.find(({ engine }) => engine.status().role === 'loader') as Actor
@@ -159,10 +162,8 @@ describe.each([
     await settled(holder, other)
     await other.engine.submit(put('taken', 'by the other'), WAIT)
     expect([mine.signal.aborted, taken.signal.aborted]).toEqual([false, false])
-    // Members elect a loader that has the whole log. Without members, only a handover rules out a gap.
-    const completed = mine.complete('value', WAIT)
-    if (members) expect((await completed).value).toBe('value')
-    else await expect(completed).rejects.toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
+    // The next loader has the whole log, so the holder has missed no deletion.
+    expect((await mine.complete('value', WAIT)).value).toBe('value')
     expect((await taken.complete('value', WAIT)).value).toBe('by the other')
     if (late.kind !== 'lease') throw new Error(late.kind)
     const { signal } = late.lease
@@ -238,7 +239,7 @@ describe('a mesh', () => {
     await a.engine.submit(put('x', 1), { ...WAIT, durability: 'all' })
     await b.engine.close()
     await c.engine.close()
-    await a.until(() => a.engine.status().nodes.length === 1)
+    await expect.poll(() => a.engine.status().nodes, WAIT).toHaveLength(1)
     await expect(a.engine.submit(put('y', 1), { timeout: 5000 })).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
     expect(a.engine.read('x')?.value).toBe(1)
   })
@@ -258,16 +259,15 @@ describe('a mesh', () => {
     expect(back.engine.read('x')?.value).toBe(1)
   })
 
-  it('does not share values with stores that have other options', async () => {
+  it('excludes a node with another `loader` option, until that is corrected', async () => {
     await using stage = new Stage()
     const a = stage.open(await stage.node('a'), { loader: ['a@127.0.0.1'] })
-    const b = stage.open(await stage.node('b'), { loader: ['b@127.0.0.1'] })
-    await settled(a, b)
     await a.engine.submit(put('x', 1), WAIT)
-    await b.engine.submit(put('x', 2), WAIT)
-    expect(a.engine.status().nodes).toEqual([a.node.name])
-    expect(a.engine.read('x')?.value).toBe(1)
-    expect(a.engine.status().excluded).toMatchObject([{ node: b.node.name }])
+    const b = stage.open(await stage.node('b'), { loader: ['b@127.0.0.1'] })
+    await expect.poll(() => a.engine.status().excluded, WAIT).toMatchObject([{ node: b.node.name }])
+    await expect(b.engine.submit(put('x', 2), { timeout: 1000 })).rejects.toBeInstanceOf(TsunagiError)
+    expect([a.engine.status().nodes, a.engine.read('x')?.value, b.engine.size]).toEqual([[a.node.name], 1, 0])
+
     await b.engine.close()
     const corrected = stage.open(b.node, { loader: ['a@127.0.0.1'] })
     await corrected.engine.ready(WAIT)
@@ -323,21 +323,6 @@ describe('a node without connections', () => {
     await engine.ready()
     expect(engine.status().role).toBe('loader')
   })
-
-  it.each<[string, (node: TsunagiNode) => unknown]>([
-    ['a node by its name', (node) => node.connect('b@127.0.0.1').catch(() => {})],
-    ['nodes by a topology', (node) => node.topology('app', { strategy: staticNodes([]) }).firstRefresh],
-  ])('waits a heartbeat if it looks for %s', async (_what, seek) => {
-    await using stage = new Stage()
-    const clock = new FakeClock()
-    const node = await stage.node('a')
-    const { engine } = stage.open(node, { heartbeat: 1000, lease: 5000 }, clock)
-    await seek(node)
-    clock.advance(999)
-    expect(engine.status().role).toBe('alone')
-    clock.advance(251)
-    expect(engine.status().role).toBe('loader')
-  })
 })
 
 describe('a directory', () => {
@@ -354,11 +339,10 @@ describe('a directory', () => {
     ['without members', false],
   ])('keeps acknowledged writes across a restart of all nodes, %s', async (_name, members) => {
     await using stage = new Stage()
-    const actors = await three(stage, {}, members)
-    const names = actors.map(({ node }) => node.name)
-    for (const { engine } of actors) await engine.close()
+    const nodes = await threeNodes(stage)
+    const names = nodes.map(({ name }) => name)
     const open = () =>
-      actors.map(({ node }) =>
+      nodes.map((node) =>
         stage.open(node, { directory: join(directory, node.name), ...(members ? { members: names } : {}) }),
       )
     const before = open()
@@ -379,11 +363,10 @@ describe('a directory', () => {
 
   it('is renamed if it is damaged, and its voter recovers from the others', async () => {
     await using stage = new Stage()
-    const actors = await three(stage)
-    const names = actors.map(({ node }) => node.name)
-    for (const { engine } of actors) await engine.close()
-    const open = ({ node }: Actor) => stage.open(node, { directory: join(directory, node.name), members: names })
-    const [a, b, c] = actors.map(open) as [Actor, Actor, Actor]
+    const nodes = await threeNodes(stage)
+    const names = nodes.map(({ name }) => name)
+    const open = (node: TsunagiNode) => stage.open(node, { directory: join(directory, node.name), members: names })
+    const [a, b, c] = nodes.map(open) as [Actor, Actor, Actor]
     await settled(a, b, c)
     for (let i = 0; i < 30; i++) await a.engine.submit(put(`key${i}`, i), { ...WAIT, durability: 'all' })
     await c.engine.close()
@@ -392,7 +375,7 @@ describe('a directory', () => {
     const bytes = readFileSync(join(home, log))
     bytes.writeUInt8(bytes.readUInt8(40) ^ 0xff, 40)
     writeFileSync(join(home, log), bytes)
-    const again = open(c)
+    const again = open(c.node)
     expect(again.engine.status().role).toBe('recovering')
     await settled(again)
     await again.engine.submit(put('more', 1), { ...WAIT, durability: 'all' })

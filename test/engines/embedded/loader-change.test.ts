@@ -3,10 +3,7 @@ import { Cluster } from '../../support/cluster.ts'
 import { Scene } from './replication/scene.ts'
 import type { SimulationObserver } from './simulation/simulated-process.ts'
 
-it.each([
-  ['close', 'left or disconnected'],
-  ['leave', 'left gracefully'],
-] as const)('a node logs each loader, with the reason after %s()', async (stop, reason) => {
+it.each(['close', 'leave'] as const)('a node logs each loader, with the reason after %s()', async (stop) => {
   await using cluster = await Cluster.create()
   const a = await cluster.join('a')
   await a.store().ready()
@@ -17,18 +14,16 @@ it.each([
 
   const lines = cluster.lines('info', 'now has the loader').map((line) => line.replace(/.*the loader /, ''))
   const first = `${a.name}, after this node opened the store`
-  expect(lines).toEqual([first, first, `${b.name}, after ${a.name} ${reason}`])
+  const second = `${b.name}, after ${a.name} handed over its role`
+  expect([lines.slice(0, 2), new Set(lines.slice(2))]).toEqual([[first, first], new Set([second])])
 })
 
 it.each([
-  ['others', 'kill', undefined, 'disconnected'],
-  ['others', 'pause', 'paused', 'unresponsive'],
-  ['others', 'failDisk', 'disk', 'disk'],
-  ['members', 'kill', undefined, 'disconnected'],
-  ['members', 'pause', 'quorum', 'unresponsive'],
-  ['members', 'failDisk', 'disk', 'election'],
-] as const)('among %s, the reason for %s is %s on the loader, and %s elsewhere', (kind, fault, own, seen) => {
-  const scene = new Scene({ [kind]: ['a', 'b', 'c'], durable: true, latency: 2 })
+  ['kill', undefined, 'disconnected'],
+  ['pause', 'quorum', 'unresponsive'],
+  ['failDisk', 'disk', 'handover'],
+] as const)('the reason for %s is %s on the loader, and %s on its successor', (fault, own, seen) => {
+  const scene = new Scene({ others: ['a', 'b', 'c'], durable: true, latency: 2 })
   const loader = scene.loader()
   const reasons = new Map<string, string>()
   const observer: SimulationObserver = scene
@@ -41,5 +36,5 @@ it.each([
   if (loader.paused) scene.simulation.resume(loader)
   scene.run(5000)
 
-  expect([loader, ...scene.others(loader)].map(({ name }) => reasons.get(name))).toEqual([own, seen, seen])
+  expect([loader, scene.loader()].map(({ name }) => reasons.get(name))).toEqual([own, seen])
 })

@@ -19,6 +19,7 @@ function setUp() {
   const serve = vi.fn().mockReturnValue({ end: record('ended') })
   const followCluster = vi.fn().mockReturnValue(record('unsubscribed'))
   const serviceHost = {
+    clock,
     serve,
     followCluster,
     lostWhileFrozen: record('lost while frozen'),
@@ -36,9 +37,10 @@ function setUp() {
     options: { heartbeat: 1000 },
   }
   const peers = new Map([['b', { client: 'b#1' }]])
-  const replica = { peers, options: {}, peerUp: record('up'), peerDown: record('down') }
+  const replica = { peers, options: {}, peerUp: record('up'), peerDown: record('down'), peerExited() {} }
   const channel = new PeerChannel(context as never, replica as never, {
     handle: (event) => event(clock.now()),
+    checkLock() {},
     wasPaused: () => state.wasPaused,
     received: record('received'),
     noticeReceived: (_, kind) => events.push(kind),

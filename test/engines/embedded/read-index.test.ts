@@ -14,6 +14,7 @@ function setUp() {
     requests: { hasSent: (): boolean => true },
     table: { lastApplied: version(5) },
     peers: new Map([['follower', { client: 'follower#1' }]]),
+    owners: { contacted() {} },
     confirmedId: 0,
     readIndexFor: (_: string, { id }: { id: number }): Version | undefined =>
       id <= replica.confirmedId ? version(5) : undefined,
@@ -28,7 +29,7 @@ function setUp() {
       reject: () => void events.push(`${name} failed`),
     })
   const reply = (from: string, id: number, sequence: number) =>
-    index.receive(from, { kind: 'read-index-reply', id, index: version(sequence) })
+    index.receive(from, { kind: 'read-index-reply', id, index: version(sequence) }, 0)
   const advance = (change: Partial<typeof replica> = {}): string[] => {
     Object.assign(replica, change)
     index.advance()
@@ -65,7 +66,7 @@ it("a read asks once per heartbeat until it is aborted, and ignores a previous l
 it('a loader answers a steady stream of requests, and drops them when their follower restarts', () => {
   const { index, advance } = setUp()
   const ask = (...ids: number[]): void => {
-    for (const id of ids) index.receive('follower', { kind: 'read-index', id })
+    for (const id of ids) index.receive('follower', { kind: 'read-index', id }, 0)
   }
 
   ask(1, 2, 3)
@@ -100,7 +101,7 @@ it("a loader's own read waits for its confirmation without a message, and asks t
 
 it('a loader ignores strangers and repeated requests, and does not hide an old request behind an unconfirmed one', () => {
   const { index, advance } = setUp()
-  index.receive('stranger', { kind: 'read-index', id: 1 })
-  for (const id of [1, 3, 2]) index.receive('follower', { kind: 'read-index', id })
+  index.receive('stranger', { kind: 'read-index', id: 1 }, 0)
+  for (const id of [1, 3, 2]) index.receive('follower', { kind: 'read-index', id }, 0)
   expect([0, 1, 3].map((confirmedId) => advance({ confirmedId }))).toEqual([[], ['1 to follower'], ['3 to follower']])
 })

@@ -6,12 +6,13 @@ import type { ReplicaMessage } from '../../../src/engines/embedded/replication/l
 import type { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { hello } from './replication/peer-messages.ts'
 
 function setUp() {
   const clock = new FakeClock()
   const lifecycle = { phase: 'opening', isReady: false, deadlines: { lockedDirectory: 1000 } }
   const context = { clock, name: 'shop', options: { lease: 5000 } } as unknown as EngineContext
-  const replica = { ready: false, nodes: [] } as unknown as Replica
+  const replica = { ready: false, nodes: [], peers: new Map() } as unknown as Replica
   return {
     clock,
     lifecycle,
@@ -49,12 +50,12 @@ it('the time that a call waits for the store to open is deducted from its timeou
 it.each(['enough nodes have joined', 'the store closes'])('a wait for other nodes ends when %s', async (event) => {
   const { clock, lifecycle, replica, waiters } = setUp()
   lifecycle.isReady = true
-  Object.assign(replica, { nodes: ['b'] })
+  replica.peers.set('b', hello('b'))
   const ready = waiters.ready({ nodes: 2 }).then(() => 'ended')
   expect(await Promise.race([ready, setImmediate('waiting')])).toBe('waiting')
 
   if (event === 'the store closes') lifecycle.phase = 'closed'
-  else Object.assign(replica, { nodes: ['b', 'c'] })
+  else replica.peers.set('c', hello('c'))
   waiters.check()
   expect([await ready, clock.pending]).toEqual(['ended', 0])
 })

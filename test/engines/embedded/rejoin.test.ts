@@ -13,7 +13,7 @@ const options = { heartbeat: 100, lease: 5000 }
 async function fill(store: Store, count: number): Promise<void> {
   await store.putMany(
     Array.from({ length: count }, (_, i) => [`k${i}`, VALUE]),
-    { ...WAIT, durability: 'all' },
+    WAIT,
   )
 }
 
@@ -21,42 +21,36 @@ function trafficOf(node: TsunagiNode): number {
   return node.links().reduce((sum, { bytesIn, bytesOut }) => sum + bytesIn + bytesOut, 0)
 }
 
-it('a node that merges after a partition exchanges only the differences, and its directory has the result', async () => {
-  const directory = mkdtempSync(join(tmpdir(), 'tsunagi-rejoin-'))
-  onTestFinished(() => rmSync(directory, { recursive: true }))
+it('a node that has missed more than the log keeps receives only the differences, and its directory has the result', async () => {
+  const root = mkdtempSync(join(tmpdir(), 'tsunagi-rejoin-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
   await using cluster = await Cluster.create()
   const [a, b] = [await cluster.join('a'), await cluster.join('b')]
-  const loader = [a.name, b.name]
-  const [first, second] = [a.store({ ...options, loader }), b.store({ ...options, loader, directory, sync: false })]
+  const open = (node: TsunagiNode) =>
+    node.store({ ...options, members: [a.name], directory: join(root, node.name), sync: false })
+  const [first, second] = [open(a), open(b)]
   await Promise.all([first.ready({ ...WAIT, nodes: 1 }), second.ready({ ...WAIT, nodes: 1 })])
   await fill(first, 100)
-  const conflicts: string[] = []
-  second.on('conflict', ({ key }) => conflicts.push(key))
+  await vi.waitFor(() => expect(second.status.size).toBe(100), WAIT)
 
   await b.disconnect(a.name)
-  await vi.waitFor(() => expect(second.status.loader).toBe(b.name), WAIT)
-  await Promise.all([first.put('k0', 'a'), first.delete('k1'), second.put('k0', 'b'), second.delete('k2')])
+  await Promise.all(Array.from({ length: 5000 }, (_, i) => first.put('k0', i, WAIT)))
+  // This request also lets the session drop 5,000 outcomes, which a snapshot would carry.
+  await first.delete('k1')
   await b.connect(a.name)
-  await vi.waitFor(() => expect(conflicts).toEqual(['k0']), WAIT)
-
+  await second.ready(WAIT)
+  await second.put('k2', 'later', WAIT)
   expect(trafficOf(b)).toBeLessThan(5 * VALUE.length)
-  await second.put('k3', 'later', { ...WAIT, durability: 'all' })
+
   await b.close()
-  const reopened = (await cluster.start('c')).store({ ...options, directory })
+  const again = await cluster.join('b', { connectTo: a.name })
+  const reopened = open(again)
   await reopened.ready(WAIT)
-  for (const store of [first, reopened]) {
-    expect(['k0', 'k1', 'k2', 'k3', 'k4'].map((key) => store.peek(key))).toEqual([
-      'a',
-      undefined,
-      undefined,
-      'later',
-      VALUE,
-    ])
-  }
+  expect(['k0', 'k1', 'k2', 'k3'].map((key) => reopened.peek(key))).toEqual([4999, undefined, 'later', VALUE])
+  expect(cluster.lines('info', 'sends all')).toEqual([])
 })
 
 it('the loader logs why it transfers all of a large store', async () => {
-  // A join is repeated after a heartbeat without a reply, and each one is logged, so this keeps the default heartbeat.
   const large = { name: 'large' }
   await using cluster = await Cluster.create()
   const first = (await cluster.join('a')).store(large)

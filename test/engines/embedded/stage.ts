@@ -4,7 +4,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
 import { resolveTermOptions } from '../../../src/erlang/term/term.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
-import type { Change, Conflict, EngineOptions, StoreEngine } from '../../../src/store/engine/engine.ts'
+import type { Change, EngineOptions, StoreEngine } from '../../../src/store/engine/engine.ts'
 import type { StoreError } from '../../../src/store/engine/store-error.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -13,7 +13,6 @@ export interface Actor {
   readonly node: TsunagiNode
   readonly engine: StoreEngine
   readonly changes: Change[]
-  readonly conflicts: Conflict[]
   /** The warnings that the engine has logged. */
   readonly warnings: string[]
   /** The failures that the engine has reported. Undefined marks a recovery. */
@@ -42,7 +41,6 @@ export class Stage implements AsyncDisposable {
   open(node: TsunagiNode, options: Partial<EngineOptions>, clock: Clock = systemClock): Actor {
     const waiting = new Set<() => void>()
     const changes: Change[] = []
-    const conflicts: Conflict[] = []
     const warnings: string[] = []
     const failures: (StoreError | undefined)[] = []
     const told = (): void => {
@@ -61,6 +59,8 @@ export class Stage implements AsyncDisposable {
         durability: 'majority',
         directory: undefined,
         sync: false,
+        isGuest: false,
+        defaultDirectory: undefined,
         heartbeat: 100,
         lease: 1000,
         ...options,
@@ -68,10 +68,6 @@ export class Stage implements AsyncDisposable {
       observer: {
         change: (change) => {
           changes.push(change)
-          told()
-        },
-        conflict: (conflict) => {
-          conflicts.push(conflict)
           told()
         },
         loader: told,
@@ -86,7 +82,6 @@ export class Stage implements AsyncDisposable {
       node,
       engine,
       changes,
-      conflicts,
       warnings,
       failures,
       until: (done) =>

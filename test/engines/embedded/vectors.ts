@@ -1,8 +1,10 @@
 import type { ReplicaMeta } from '../../../src/engines/embedded/replication/log/actions.ts'
+import type { Configuration } from '../../../src/engines/embedded/replication/log/configuration.ts'
 import type { LogEntry, Operation, SessionState } from '../../../src/engines/embedded/replication/log/log.ts'
 import type {
   Append,
   CompareStep,
+  Hello,
   LeaseVerdict,
   RefusalCode,
   ReplicaMessage,
@@ -10,12 +12,12 @@ import type {
 } from '../../../src/engines/embedded/replication/log/messages.ts'
 import { Snapshot } from '../../../src/engines/embedded/replication/log/snapshot.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/engine/stored-entry.ts'
-import { Version } from '../../../src/store/engine/version.ts'
+import { NO_VERSION, Version } from '../../../src/store/engine/version.ts'
 
-/** A title, the bytes that version 0.2.0 writes, and the decoded value. */
+/** A title, the bytes, and the decoded value. */
 export type Vector<T> = readonly [title: string, hex: string, value: T]
 
-export const reader: ValueReader = { read: () => ({ value: undefined, shared: true }) }
+export const reader: ValueReader = { read: () => 1 }
 
 const term = { epoch: 3, loader: 'a@h' }
 const version = new Version(3, 'a@h', 300)
@@ -40,7 +42,10 @@ const sessions: SessionState[] = [
     ],
   },
 ]
-const last = { vector, sessions }
+const voter = { name: 'a@h', copy: 'a@h#1/1', client: 'a@h#1', incarnation: 2, machine: 'm', isDurable: true }
+const absent = { name: 'b@h', copy: '', client: '', incarnation: 0, machine: '', isDurable: false }
+const configuration: Configuration = { sets: [[voter]], isFixed: false }
+const last = { vector, sessions, header: { configuration, lastPersistent: older } }
 
 const put = { key: 'k', bytes, ttl: undefined, stale: 0, expected: undefined }
 const write: Operation = { kind: 'write', writes: [put] }
@@ -76,7 +81,13 @@ function entry(sequence: number, operation: Operation): LogEntry {
 
 const heartbeat: Append = {
   ...{ kind: 'append', term, previous: version, entries: [], commitIndex: 300, allIndex: 299, sentAt: 1234.5 },
-  ...{ acceptsWrites: true, termStart: 5, unanimous: false, commitIfStored: undefined, canWait: false },
+  ...{ acceptsWrites: true, termStart: 5, commitIfStored: undefined, canWait: false },
+}
+const hello: Hello = {
+  ...{ kind: 'hello', loader: undefined, client: 'a@h#1', isLeader: false, wantsReply: true, storeId: undefined },
+  ...{ replaces: [], ids: ['a@h#1/1'], incarnation: 0, predecessors: [] },
+  ...{ isEligible: false, isLeaving: false, isDurable: true, profile: { machine: 'm', user: 'u', program: 'app' } },
+  ...{ openedAt: at, committed: NO_VERSION, lastPersistent: NO_VERSION, history: undefined },
 }
 const appendOf = (operation: Operation): Append => ({ ...heartbeat, entries: [entry(301, operation)] })
 const submitOf = (...requests: Partial<Request>[]): ReplicaMessage => ({
@@ -88,9 +99,9 @@ const submitOf = (...requests: Partial<Request>[]): ReplicaMessage => ({
 })
 const refusal = (code: RefusalCode): ReplicaMessage => ({ kind: 'refused', request: 7, code, message: 'no' })
 const leaseAnswer = (answer: LeaseVerdict): ReplicaMessage => ({ kind: 'lease-answer', request: 7, answer })
-const compare = (step: CompareStep): ReplicaMessage => ({ kind: 'compare', term, joinId: 4, id: 2, step })
+const compare = (step: CompareStep): ReplicaMessage => ({ kind: 'compare', term, id: 2, step })
 const compareReply = (step: CompareStep): ReplicaMessage => ({ kind: 'compare-reply', id: 2, step })
-const snapshot = { kind: 'snapshot', term, joinId: 4, id: 2, lastIncluded: version } as const
+const snapshot = { kind: 'snapshot', term, id: 2, lastIncluded: version } as const
 const values = [
   new StoredEntry(reader, 'k', version, bytes, times.staleAt, times.expiresAt),
   new StoredEntry(reader, 'merged', version, bytes, undefined, undefined, older),
@@ -99,18 +110,25 @@ const values = [
 /** Each message between stores. */
 export const messages: readonly Vector<ReplicaMessage>[] = [
   [
-    'hello',
-    '000b5b6e756c6c2c6e756c6c5d0005614068233180d095ffbc3101000301',
+    'hello, from an empty node',
+    '0000000561406823310001000001000761406823312f31000000000100016d000175000361707080d095ffbc310000000000060000',
+    hello,
+  ],
+  [
+    'hello, with a history',
+    '0001020003614068000362406800056140682331010001000761406823312f3201000762406823312f3202000761406823312f31000762406823312f3102010005624068233101010100016d000175000361707080d095ffbc310301ac0202021401020301ac02020214ffcf95ffbc31',
     {
-      ...{ kind: 'hello', setup: '[null,null]', client: 'a@h#1', openedAt: at, hasData: true, isLeader: false },
-      ...{ highestTerm: 3, wantsReply: true },
+      ...hello,
+      ...{ loader: ['a@h', 'b@h'], isLeader: true, wantsReply: false, storeId: 'a@h#1/2', replaces: ['b@h#1/2'] },
+      ...{ ids: ['a@h#1/1', 'b@h#1/1'], incarnation: 2, predecessors: ['b@h#1'], isEligible: true, isLeaving: true },
+      ...{ committed: version, lastPersistent: older, history: { vector, since: at - 1 } },
     },
   ],
   ['append, a heartbeat', '01030003614068000301ac020100ac02ab0200000000004a9340010500', heartbeat],
   [
     'append, all flags',
-    '01030003614068000301ac020100ac02ab0200000000004a9340010507ac02',
-    { ...heartbeat, unanimous: true, commitIfStored: 300, canWait: true },
+    '01030003614068000301ac020100ac02ab0200000000004a9340010506ac02',
+    { ...heartbeat, commitIfStored: 300, canWait: true },
   ],
   [
     'append, the first entry of a term',
@@ -138,19 +156,34 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
     appendOf(merge),
   ],
   [
+    'append, a computed value',
+    '01030003614068000301ac022401030003614068ad0280d095ffbc310005624068233107060501016b0103836101000000ac02ab0200000000004a9340010500',
+    appendOf({ kind: 'write', writes: [put], isComputed: true }),
+  ],
+  [
+    'append, a configuration',
+    '01030003614068000301ac023201030003614068ad0280d095ffbc3100056240682331070604010101000761406823312f31000561406823310200016d0100ac02ab0200000000004a9340010500',
+    appendOf({ kind: 'configure', configuration }),
+  ],
+  [
+    'append, a change to members',
+    '01030003614068000301ac024401030003614068ad0280d095ffbc3100056240682331070604020101000761406823312f31000561406823310200016d0102010304020501000362406800000700070001ac02ab0200000000004a9340010500',
+    appendOf({ kind: 'configure', configuration: { sets: [[voter], [voter, absent]], isFixed: true } }),
+  ],
+  [
     'appended',
-    '0203000361406800ae02ad0203010000000000004a93400108',
+    '0203000361406800ae02ad0203010000000000004a93400100',
     {
       ...{ kind: 'appended', term, matchIndex: 301, hint: 301, currentTerm: term, sentAt: 1234.5 },
-      ...{ recovered: true, incarnation: 8 },
+      ...{ isStoring: true, isResponsive: false },
     },
   ],
   [
     'appended, no match',
-    '020300036140680000fa010400036240680000000000004a93400008',
+    '020300036140680000fa010400036240680000000000004a93400001',
     {
       ...{ kind: 'appended', term, matchIndex: undefined, hint: 250, currentTerm: { epoch: 4, loader: 'b@h' } },
-      ...{ sentAt: 1234.5, recovered: false, incarnation: 8 },
+      ...{ sentAt: 1234.5, isStoring: false, isResponsive: true },
     },
   ],
   [
@@ -163,81 +196,33 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
     '0303000361406800020003624068140001020200',
     { kind: 'vote-request', term, last: older, preVote: false, transferredFrom: { epoch: 2, loader: 'b@h' } },
   ],
-  [
-    'vote',
-    '040300036140680001000301000108020107000362406808',
-    {
-      ...{ kind: 'vote', term, preVote: true, granted: false, currentTerm: term, recovered: true, incarnation: 8 },
-      incarnations: [
-        ['a@h', 7],
-        ['b@h', 8],
-      ],
-    },
-  ],
-  ['recover', '0508', { kind: 'recover', incarnation: 8 }],
-  [
-    'recover-reply',
-    '06080703000361406800010100036240680800',
-    {
-      ...{ kind: 'recover-reply', incarnation: 8, known: 7, currentTerm: term, recovered: true },
-      ...{ incarnations: [['b@h', 8]], leaderLast: undefined },
-    },
-  ],
-  [
-    'recover-reply, from the leader',
-    '060807030003614068000100010301ac02',
-    {
-      ...{ kind: 'recover-reply', incarnation: 8, known: 7, currentTerm: term, recovered: true },
-      ...{ incarnations: [], leaderLast: version },
-    },
-  ],
-  ['timeout-now', '0703000361406800', { kind: 'timeout-now', term }],
+  ['vote', '04030003614068000100030100', { kind: 'vote', term, preVote: true, granted: false, currentTerm: term }],
+  ['timeout-now', '0503000361406800', { kind: 'timeout-now', term }],
   [
     'snapshot',
-    '08030003614068000402000301ac0202016b0301ac0203836101e1a499ffbc31c9ac99ffbc310002000362406814066d65726765640301ac0203836101000000',
+    '060300036140680002000301ac0202016b0301ac0203836101e1a499ffbc31c9ac99ffbc310002000362406814066d65726765640301ac0203836101000000',
     { ...snapshot, index: 0, entries: values, last: undefined },
   ],
   [
     'snapshot, the last part',
-    '08030003614068000402010301ac020001020301ac0202000362406814010005624068233106030702021402010000080301ac020001016b01020214090301ac020001016c00',
+    '060300036140680002010301ac020001020301ac0202000362406814010005624068233106030702021402010000080301ac020001016b01020214090301ac020001016c0001010101000761406823312f31000561406823310200016d0100020214',
     { ...snapshot, index: 1, entries: [], last },
   ],
-  ['snapshot-received', '090201', { kind: 'snapshot-received', id: 2, index: 1 }],
-  ['join', '0a040200036240681402030003614068ac02020114', { kind: 'join', joinId: 4, lastApplied: older, vector }],
-  ['leave', '0b', { kind: 'leave' }],
-  ['merge-request', '0c0402030003614068ac0202000362406814', { kind: 'merge-request', joinId: 4, vector }],
-  ['merge-history', '0c0002030003614068ac0202000362406814', { kind: 'merge-history', vector }],
   [
-    'merge-part',
-    '0d040002016b030003614068ac020103836101e1a499ffbc31c9ac99ffbc310002000362406814016c0301ac0200000000',
-    {
-      ...{ kind: 'merge-part', joinId: 4, index: 0, last: undefined },
-      entries: [
-        { key: 'k', version, bytes, ...times, origin: version },
-        { key: 'l', version, bytes: undefined, ...forever, origin: older },
-      ],
-    },
+    'snapshot, without a configuration',
+    '060300036140680002010301ac020001000000',
+    { ...snapshot, index: 1, entries: [], last: { vector: [], sessions: [], header: undefined } },
   ],
-  [
-    'merge-part, the last one',
-    '0d0401000102030003614068ac0202000362406814010005624068233106030702021402010000080301ac020001016b01020214090301ac020001016c00',
-    { kind: 'merge-part', joinId: 4, index: 1, entries: [], last },
-  ],
-  ['merge-part-received', '0e0401', { kind: 'merge-part-received', joinId: 4, index: 1 }],
-  [
-    'merge-discarded',
-    '0f0401016b02000362406814',
-    { kind: 'merge-discarded', joinId: 4, discarded: [{ key: 'k', version: older }] },
-  ],
-  ['submit, a write', '100100056240682331070600000101016b0103836101000000', submitOf({})],
+  ['snapshot-received', '070201', { kind: 'snapshot-received', id: 2, index: 1 }],
+  ['submit, a write', '080100056240682331070600000101016b0103836101000000', submitOf({})],
   [
     'submit, writes with a lease and a fence',
-    '100200056240682331070606010101016b010383610100000001080600028080808080200101016b0103836101000000',
+    '080200056240682331070606010101016b010383610100000001080600028080808080200101016b0103836101000000',
     submitOf({ lease: 5, all: true }, { request: 8, fence: 2 ** 40 }),
   ],
   [
     'submit, increments',
-    '1002000562406823310706000004016e00000000000008c0e1d40300010806000004016e000000000000f03f0000',
+    '0802000562406823310706000004016e00000000000008c0e1d40300010806000004016e000000000000f03f0000',
     submitOf(
       { operation: { kind: 'increment', key: 'n', by: -3, ttl: 60_000, stale: 0 } },
       { request: 8, operation: { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 } },
@@ -245,82 +230,74 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
   ],
   [
     'submit, an increment that keeps the expiry',
-    '1001000562406823310706000404016e00000000000008c0e1d40300',
+    '0801000562406823310706000404016e00000000000008c0e1d40300',
     submitOf({ operation: { kind: 'increment', key: 'n', by: -3, ttl: 60_000, stale: 0, keepsExpiry: true } }),
   ],
-  ['refused, no quorum', '110700026e6f', refusal('ERR_NO_QUORUM')],
-  ['refused, not allowed', '110701026e6f', refusal('ERR_STORE_REFUSED')],
-  ['refused, the lease has ended', '110702026e6f', refusal('ERR_COMPUTE_TIMEOUT')],
-  ['refused, a limit', '110703026e6f', refusal('ERR_LIMIT')],
-  ['refused, the disk has failed', '110704026e6f', refusal('ERR_STORE_DISK')],
-  ['refused, the fence is gone', '110705026e6f', refusal('ERR_LOCK_LOST')],
+  ['refused, no quorum', '090700026e6f', refusal('ERR_NO_QUORUM')],
+  ['refused, not allowed', '090701026e6f', refusal('ERR_STORE_REFUSED')],
+  ['refused, the lease has ended', '090702026e6f', refusal('ERR_COMPUTE_TIMEOUT')],
+  ['refused, a limit', '090703026e6f', refusal('ERR_LIMIT')],
+  ['refused, the disk has failed', '090704026e6f', refusal('ERR_STORE_DISK')],
+  ['refused, the fence is gone', '090705026e6f', refusal('ERR_LOCK_LOST')],
   [
     'lease-request',
-    '1207016bb0ea010001',
+    '0a07016bb0ea010001',
     { kind: 'lease-request', request: 7, key: 'k', hold: 30_000, newerThan: undefined, wait: true },
   ],
   [
     'lease-request, for a newer value',
-    '1207016bb0ea01010200036240681400',
+    '0a07016bb0ea01010200036240681400',
     { kind: 'lease-request', request: 7, key: 'k', hold: 30_000, newerThan: older, wait: false },
   ],
-  ['lease-answer, granted', '13070000', leaseAnswer({ kind: 'granted', expected: 'absent' })],
+  ['lease-answer, granted', '0b070000', leaseAnswer({ kind: 'granted', expected: 'absent' })],
   [
     'lease-answer, granted to replace a value',
-    '1307000102000362406814',
+    '0b07000102000362406814',
     leaseAnswer({ kind: 'granted', expected: older }),
   ],
-  ['lease-answer, held by another request', '130701', leaseAnswer({ kind: 'held' })],
-  ['lease-answer, there is a value', '130702030003614068ac02', leaseAnswer({ kind: 'value', version })],
+  ['lease-answer, held by another request', '0b0701', leaseAnswer({ kind: 'held' })],
+  ['lease-answer, there is a value', '0b0702030003614068ac02', leaseAnswer({ kind: 'value', version })],
   [
     'lease-answer, the holder has failed',
-    '130703026e6f0003614068',
+    '0b0703026e6f0003614068',
     leaseAnswer({ kind: 'failed', message: 'no', node: 'a@h' }),
   ],
-  ['lease-end', '140700', { kind: 'lease-end', request: 7, failure: undefined }],
-  ['lease-end, with a failure', '140701026e6f', { kind: 'lease-end', request: 7, failure: 'no' }],
-  ['lease-lost', '1507', { kind: 'lease-lost', request: 7 }],
-  ['bye', '16', { kind: 'bye' }],
-  ['used', '1702016b016c', { kind: 'used', keys: ['k', 'l'] }],
-  ['value-request', '18016b030003614068ac02', { kind: 'value-request', key: 'k', version }],
-  ['value-answer', '19016b030003614068ac020103836101', { kind: 'value-answer', key: 'k', version, bytes }],
+  ['lease-end', '0c0700', { kind: 'lease-end', request: 7, failure: undefined }],
+  ['lease-end, with a failure', '0c0701026e6f', { kind: 'lease-end', request: 7, failure: 'no' }],
+  ['lease-lost', '0d07', { kind: 'lease-lost', request: 7 }],
+  ['bye', '0e', { kind: 'bye' }],
+  ['used', '0f02016b016c', { kind: 'used', keys: ['k', 'l'] }],
+  ['value-request', '10016b030003614068ac02', { kind: 'value-request', key: 'k', version }],
+  ['value-answer', '11016b030003614068ac020103836101', { kind: 'value-answer', key: 'k', version, bytes }],
   [
     'value-answer, without a value',
-    '19016b030003614068ac0200',
+    '11016b030003614068ac0200',
     { kind: 'value-answer', key: 'k', version, bytes: undefined },
   ],
-  ['read-index', '1a07', { kind: 'read-index', id: 7 }],
-  ['read-index-reply', '1b07030003614068ac02', { kind: 'read-index-reply', id: 7, index: version }],
-  ['voter-read-index', '1c0703000361406800', { kind: 'voter-read-index', id: 7, term }],
-  [
-    'compare, start',
-    '1d03000361406800040200020301ac02020003624068140901',
-    compare({ kind: 'start', vector, seed: 9, isForMerge: true }),
-  ],
-  ['compare, sketch-request', '1d0300036140680004020310', compare({ kind: 'sketch-request', capacity: 16 })],
-  ['compare, select', '1d030003614068000402050401000000', compare({ kind: 'select', prefixes: Int32Array.of(1) })],
-  ['compare, alive', '1d03000361406800040207', compare({ kind: 'alive' })],
-  [
-    'compare-reply, accept',
-    '1e020102030003614068ac0202000362406814010162',
-    compareReply({ kind: 'accept', vector, clients: ['b'] }),
-  ],
-  ['compare-reply, counted', '1e02020501', compareReply({ kind: 'counted', seen: 5, unseen: 1 })],
+  ['read-index', '1207', { kind: 'read-index', id: 7 }],
+  ['read-index-reply', '1307030003614068ac02', { kind: 'read-index-reply', id: 7, index: version }],
+  ['voter-read-index', '140703000361406800', { kind: 'voter-read-index', id: 7, term }],
+  ['compare, start', '15030003614068000200020301ac020200036240681409', compare({ kind: 'start', vector, seed: 9 })],
+  ['compare, sketch-request', '1503000361406800020310', compare({ kind: 'sketch-request', capacity: 16 })],
+  ['compare, select', '150300036140680002050401000000', compare({ kind: 'select', prefixes: Int32Array.of(1) })],
+  ['compare, alive', '15030003614068000207', compare({ kind: 'alive' })],
+  ['compare-reply, accept', '16020102030003614068ac0202000362406814', compareReply({ kind: 'accept', vector })],
+  ['compare-reply, counted', '1602020501', compareReply({ kind: 'counted', seen: 5, unseen: 1 })],
   [
     'compare-reply, sketch',
-    '1e02040802010000feffffff',
+    '1602040802010000feffffff',
     compareReply({ kind: 'sketch', words: Int32Array.of(258, -2) }),
   ],
-  ['compare-reply, selected', '1e0206ac02', compareReply({ kind: 'selected', checksum: 300 })],
-  ['compare-reply, abandon', '1e020803', compareReply({ kind: 'abandon', reason: 'checksum' })],
+  ['compare-reply, selected', '160206ac02', compareReply({ kind: 'selected', checksum: 300 })],
+  ['compare-reply, abandon', '16020803', compareReply({ kind: 'abandon', reason: 'checksum' })],
   [
     'differences',
-    '1f030003614068000402000301ac020000',
+    '170300036140680002000301ac020000',
     { ...snapshot, kind: 'differences', index: 0, entries: [], last: undefined },
   ],
 ]
 
-export const meta: ReplicaMeta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }
+export const meta: ReplicaMeta = { currentTerm: term, recovered: true }
 
 /** A table with a value that a merge has moved to another version. */
 export const table = (): Snapshot =>

@@ -27,12 +27,12 @@ describe('/ready', () => {
 
   it.for<[Partial<ReadinessSource>, string]>([
     [{ awaited: ['b@10.0.0.5'] }, 'store carts is still catching up'],
-    [{ bootstrapProblem: 'getaddrinfo ENOTFOUND shop.internal' }, 'store carts is waiting'],
+    [{ problem: 'getaddrinfo ENOTFOUND shop.internal' }, 'store carts is waiting'],
     [{ quorumProblem: 'the disk of a@10.0.0.4 failed: ENOSPC /var/lib/shop' }, 'a store is not ready'],
   ])('gives the details of %j only if it needs a token', async ([problem, summary]) => {
     const node = new FakeNode()
     const readiness = [{ description: 'store carts', needsQuorum: false, hasCaughtUp: false, ...problem }]
-    const host = { readiness, initialDiscovery: {} } as unknown as NodeInternals
+    const host = { readiness, initialDiscovery: {}, versionGate: {} } as unknown as NodeInternals
     node.unreadyReason = (options) => unreadyReason(host, { connected: 0, isLeaving: false }, options)
     const probe = async (options: Parameters<FakeNode['open']>[0]) => {
       await using dashboard = await node.open(options)

@@ -10,7 +10,7 @@ async function probe() {
   await using cluster = await Cluster.create()
   const dashboard = { port: 0, token: 'token-of-the-dashboard' }
   const topologies = { app: { strategy: custom(() => ({ nodes: [], errors: [new Error(ERROR)] })), interval: 100 } }
-  const node = await cluster.start('shop', { bootstrap: 'strict', topologies, dashboard })
+  const node = await cluster.start('shop', { topologies, dashboard })
   node.store({ heartbeat: 100, lease: 1000 })
   await expect.poll(() => node.unreadyReason(), { timeout: 30_000 }).toContain(ERROR)
 

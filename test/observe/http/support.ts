@@ -87,6 +87,7 @@ export class FakeNode extends EventEmitter {
     const host = {
       readiness: [],
       initialDiscovery: {},
+      versionGate: {},
     } as unknown as NodeInternals
     return unreadyReason(host, { connected: this.peerNames.length, isLeaving: this.leaving || this.closed }, options)
   }

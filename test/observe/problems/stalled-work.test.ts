@@ -35,7 +35,9 @@ describe('stalled work', () => {
   it.each(['call', 'rpc', 'service'] as const)('includes a target whose %s keeps timing out', async (kind) => {
     const { a, b, elapse } = await openScene()
     let isStuck = true
-    const handle = () => (isStuck ? new Promise<never>(() => {}) : 1)
+    let resume = () => {}
+    const resumed = new Promise<number>((resolve) => (resume = () => resolve(1)))
+    const handle = () => (isStuck ? resumed : 1)
     await b.start({ handleCall: () => (isStuck ? noReply : 1) }, { name: 'billing' })
     b.expose('invoices', { send: handle })
     b.store().service('stock', () => ({ handleCall: handle }))
@@ -55,6 +57,8 @@ describe('stalled work', () => {
     expect(reported(a)).toEqual([`calls to ${target} keep timing out: no reply within 2000 ms`])
 
     isStuck = false
+    // A service runs one handler at a time, so later calls wait for the first.
+    resume()
     await elapse(4, call)
     expect(reported(a)).toEqual([])
   })
@@ -69,9 +73,9 @@ describe('stalled work', () => {
     const losses = () => warnings.filter((line) => line.includes(' was lost: '))
     const freeze = async () => {
       cluster.pause(a)
-      await elapse(6)
+      await elapse(10)
       cluster.resume(a)
-      await elapse(25)
+      await elapse(21)
     }
     let isHeld = false
     void Promise.resolve(hold(a)).then(() => (isHeld = true))

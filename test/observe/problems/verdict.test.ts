@@ -177,13 +177,19 @@ describe('the verdict', () => {
 
   it('reports a store that rejects writes once, with the reason', () => {
     const stage = new FakeCluster()
-    const store = { name: 'rates', engine: 'mesh', members: [], loader: null, missing: '1 of 3 members are connected' }
+    const store = {
+      name: 'rates',
+      engine: 'mesh',
+      members: [],
+      loader: null,
+      missing: 'there is no quorum without b@h',
+    }
     const stores = [store as unknown as StoreReport]
     const { problems } = stage.lasting(() => {
       stage.report('a@h', ['b@h'], { stores })
       stage.report('b@h', ['a@h'], { stores })
     })
-    expect(problems).toMatchObject([{ text: 'store rates is not accepting writes: 1 of 3 members are connected' }])
+    expect(problems).toMatchObject([{ text: 'store rates is not accepting writes: there is no quorum without b@h' }])
   })
 
   it('gives a joining node time to connect, and dates its absence from its discovery', () => {

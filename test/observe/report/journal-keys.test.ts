@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest'
-import { encode } from '../../../src/erlang/term/index.ts'
 import { Journal, JournalWriter } from '../../../src/observe/report/journal.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
@@ -8,21 +7,11 @@ it('the timeline shows keys, but no session ids', async () => {
   const [node] = cluster.nodes
   const store = node.store({ name: 'app' })
   const journal = new Journal(() => 0)
-  await store.putMany([
-    ['private', { cookie: { expires: new Date(0) } }],
-    ['price', 1],
-  ])
   const writer = new JournalWriter(node, journal)
-  for (const key of ['private', 'price']) {
-    const entry = store.entry(key)
-    store.emit('conflict', { key, discarded: entry && { ...entry, bytes: encode(entry.value) }, kept: undefined })
-  }
   for (const key of ['token:private', 'price']) store.emit('refresh-failed', key, new Error('down'))
   writer.close()
 
   expect(journal.since(0, 10).map(({ text, reason }) => [text, reason])).toEqual([
-    ['store app discarded a conflicting value', null],
-    ['store app discarded a conflicting value', 'price'],
     ['store app could not recompute a value', 'down'],
     ['store app could not recompute price', 'down'],
   ])

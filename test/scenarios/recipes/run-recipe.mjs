@@ -11,7 +11,7 @@ import { recipeScenarios, recipes } from './recipes.mjs'
 /** How long a deploy keeps a node down, while its peers' backoff grows. A killed node is restarted at once. */
 const DEPLOY_GAP_MS = 3000
 /** No event cuts the network or blocks a process, so these warnings cannot be true. */
-const MISLEADING = /partition|discarded|split.brain|without a response|blocked process/
+const MISLEADING = /partition|another history|without a response|blocked process/
 
 await buildNetwork()
 const { name, build, log, finish } = await openScenario()
@@ -21,7 +21,6 @@ const recipe = recipes[row]
 /** Oldest first. */
 const running = []
 const problems = []
-const figures = []
 let currentEvent
 let rounds = 0
 let acknowledged = 0
@@ -35,10 +34,9 @@ const restarts = {
   'deploy, oldest first': () => replace([...running], deploy),
   'kill -9': () => replace([...running], kill),
   script: () => arrive(SCRIPT),
-  async 'lone start'() {
+  async 'full restart'() {
     await Promise.all([...running].map(kill))
-    const { probes } = await (await spawn(1)).ask('start', 'alone', false)
-    figures.push(`ready alone in ${Math.max(...probes.map(({ ms }) => ms))} ms`)
+    await startTogether()
   },
 }
 
@@ -61,7 +59,7 @@ async function spawn(id) {
   instance.on('acknowledged', () => acknowledged++)
   instance.on('warning', (text) => {
     log(`node ${id}: ${text}`)
-    const hasCrashes = ['kill -9', 'lone start'].includes(currentEvent)
+    const hasCrashes = ['kill -9', 'full restart'].includes(currentEvent)
     // Like OTP's, our `global` can hear of a crash from a third node first, and cannot tell it from a cut link.
     if (hasCrashes && text.includes('overlapping partitions')) return
     check(!MISLEADING.test(text), `node ${id} logged: ${text}`)
@@ -92,8 +90,9 @@ async function replace(instances, stop) {
 }
 
 async function startTogether() {
+  const round = `round${++rounds}`
   const instances = await Promise.all([1, 2, 3].map((id) => spawn(id)))
-  const reports = await Promise.all(instances.map((it) => it.ask('start', 'cold', false)))
+  const reports = await Promise.all(instances.map((it) => it.ask('start', round, false)))
   for (const [index, { moment }] of reports[0].probes.entries()) {
     const all = reports.map(({ probes }) => probes[index])
     for (const error of all.flatMap(({ errors }) => errors)) check(false, `after ${moment}, ${error}`)
@@ -101,7 +100,7 @@ async function startTogether() {
     check(all.filter(({ gotLock }) => gotLock).length <= 1, `after ${moment}, a lock had two holders`)
     check(new Set(all.map(({ tally }) => tally)).size === all.length, `after ${moment}, an actor ran twice`)
   }
-  await settle('cold', [])
+  await settle(round, [])
 }
 
 /** Starts one node in the running cluster. */
@@ -156,4 +155,4 @@ for (const [event, run] of Object.entries({ restarts, reboot }[events])) {
   log(`--- ${event}`)
   await run()
 }
-finish(problems, ...figures)
+finish(problems)

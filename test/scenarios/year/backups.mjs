@@ -8,6 +8,11 @@ const ARCHIVE = `find . -name '*.log' -o -name '*.table' | tar -czf "$0" -T -`
 /** GNU tar's exit status if a log file grew meanwhile. */
 const FILE_CHANGED = 1
 
+async function wipe(cluster) {
+  await cluster.stop()
+  for (const { data } of cluster.machines) rmSync(data, { recursive: true, force: true })
+}
+
 export const backups = {
   async export(cluster) {
     const node = cluster.machines[0].env.NODE_NAME
@@ -15,32 +20,32 @@ export const backups = {
     for (const store of stores) await cluster.tsunagi(['store', 'export', node, `${store}.jsonl`, '--store', store])
 
     return async () => {
-      await cluster.stop()
-      const url = 'file:/run/restored'
+      await wipe(cluster)
+      const [first, ...others] = cluster.machines
+      const url = `file:${first.data}`
       for (const store of stores) await cluster.tsunagi(['store', 'import', url, `${store}.jsonl`, '--functions'])
-      const [first] = cluster.machines
       await cluster.startOn([{ ...first, env: { ...first.env, TSUNAGI_STORE: url } }])
-      await cluster.startOn(cluster.machines.slice(1))
+      await cluster.startOn(others)
     }
   },
 
   async archive(cluster) {
-    const sources = cluster.setup.hasMembers ? cluster.machines : cluster.machines.slice(0, 1)
-    const archives = sources.flatMap(({ env }) =>
-      readdirSync(env.DATA_DIR).map((store) => ({ cwd: join(env.DATA_DIR, store), file: `${env.HOME}/${store}.tgz` })),
-    )
+    const [{ data, env }] = cluster.machines
+    const archives = readdirSync(data).map((store) => ({ cwd: join(data, store), file: `${env.HOME}/${store}.tgz` }))
     for (const { cwd, file } of archives)
       await cluster.run(['sh', '-c', ARCHIVE, file], { cwd, codes: [0, FILE_CHANGED] })
 
     return async () => {
-      await cluster.stop()
-      for (const { env } of cluster.machines) rmSync(env.DATA_DIR, { recursive: true })
+      await wipe(cluster)
       for (const { cwd, file } of archives) {
         mkdirSync(cwd, { recursive: true })
         await cluster.run(['tar', '-xzf', file], { cwd })
       }
-      await cluster.startOn(sources)
-      await cluster.startOn(cluster.machines.slice(sources.length))
+
+      // The command fails until the nodes have opened their stores.
+      const recover = () => cluster.tsunagi(['store', 'recover', env.NODE_NAME, '--yes'], { codes: [0, 1] })
+      const isRecovered = async () => (await recover()).includes('recovered')
+      await Promise.all([cluster.startOn(cluster.machines), until(isRecovered)])
     }
   },
 

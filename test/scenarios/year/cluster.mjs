@@ -42,16 +42,17 @@ export class Cluster extends Orchestrator {
 
     const machines = HOSTS.map((id) => {
       const home = `/run/host${id}`
-      const directory = setup.hasDirectory && { DATA_DIR: join(home, 'data') }
+      const data = join(home, setup.hasMembers ? 'data' : `.local/state/tsunagi/shop@${env.ERL_EPMD_PORT}`)
+      const directory = setup.hasMembers && { DATA_DIR: data }
       const name = !setup.hasContainers && { NODE_NAME: nameOf(id) }
       const own = { HOME: home, TMPDIR: home, HOST: ipOf(id), ...name, ...directory }
-      return { id, within: within(id), env: own, isContainer: setup.hasContainers }
+      return { id, data, within: within(id), env: own, isContainer: setup.hasContainers }
     })
     this.machines = machines.slice(0, setup.nodes)
     this.spareMachine = machines[setup.nodes]
   }
 
-  /** Starts the setup for the first time. The first node gets a head start, and so every role, unless it needs a quorum. */
+  /** Starts the setup for the first time. On a server, the first node gets a head start, and so every role. */
   async open() {
     if (this.setup.isIsolated) isolateHosts()
     this.database = await servers[this.setup.server]?.()
@@ -59,7 +60,7 @@ export class Cluster extends Orchestrator {
       await this.#administer('-c', `create role ${this.#role} login; revoke create on schema public from public`)
       await this.installSchema()
     }
-    if (this.setup.hasMembers) return this.startOn(this.machines)
+    if (this.setup.server === undefined) return this.startOn(this.machines)
 
     await this.startOn(this.machines.slice(0, 1))
     await this.startOn(this.machines.slice(1))
@@ -92,12 +93,12 @@ export class Cluster extends Orchestrator {
   }
 
   /** Waits until all processes follow the same loader in each store. */
-  async merged() {
+  async agreed() {
     const agree = async () => {
       const stores = (await Promise.all(this.urls.map((url) => call(url, 'list-stores')))).flat()
       return stores.every((a) => stores.every((b) => a.name !== b.name || a.loader === b.loader))
     }
-    if (!(await until(agree, 60_000))) throw new Error('the stores did not merge')
+    if (!(await until(agree, 60_000))) throw new Error('the processes did not agree on their loaders')
   }
 
   /** Runs a program on a machine, with the application's environment. Throws unless its exit code is one of `codes`. */

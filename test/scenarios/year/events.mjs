@@ -56,7 +56,9 @@ const faults = {
     const isWrite = ({ id, from, url }) => id.startsWith('login-') && from > cutAt && url !== victim.url
     const hasWritten = [...ledger.steps.values()].some((step) => isWrite(step) && step.isAcknowledged)
     repair()
-    if (!hasWritten && cluster.urls.length > 1) throw new Error('the other nodes acknowledged no write during the cut')
+    // Without a server, neither node of a pair has a quorum.
+    const hasQuorum = cluster.urls.length > (cluster.setup.server === undefined ? 2 : 1)
+    if (hasQuorum && !hasWritten) throw new Error('the other nodes acknowledged no write during the cut')
   },
 }
 

@@ -22,17 +22,12 @@ const LOST_DATA = [
 ]
 const MAYBE_LOST_DATA = ['session updates or deletions undone', 'jobs lost', 'invalidations lost']
 
-/** The state that both sides of a partition change. Sessions, jobs and socket messages have their own keys, and must stay. */
-const CONFLICTS = ['service calls lost', 'fenced writes lost', 'actor calls lost', 'storage keys without their state']
 const TWO_HOLDERS = 'lock holders that overlapped or reused a token'
 
 export const NO_DATABASE = { notApplicable: 'the setup has no database' }
 export const ONE_NODE = { notApplicable: 'the setup runs one node' }
 
 export const NOTHING = { certain: [], excuse: () => [] }
-
-/** The blocked loader may have applied a write that it never acknowledged. The merge discards it, and `tsunagi status` says so. */
-export const UNACKED = { ...NOTHING, mayReportLoss: true }
 
 /**
  * While a deploy overlaps two containers that cannot reach each other, a broadcast stays in its own, and the new
@@ -62,23 +57,6 @@ export const SINCE_BACKUP = {
     if (![...LOST_DATA, ...MAYBE_LOST_DATA, TWO_HOLDERS].includes(what)) return []
     return steps.filter((step) => overlaps(step, { from: backupFrom, to: lostUntil }))
   },
-}
-
-export const SMALLER_SIDE = {
-  certain: ['service calls lost', 'fenced writes lost'],
-  excuse(what, steps, incident) {
-    const during = steps.filter((step) => overlaps(step, incident))
-    if (what === 'invalidations lost') return during.filter(({ url, reader }) => [url, reader].includes(incident.url))
-    // Any node's call can be retried on the other side, and the actor keeps both sides' tasks.
-    if (what === 'calls with two tasks') return during
-    return [...CONFLICTS, TWO_HOLDERS].includes(what) ? during.filter(({ url }) => url === incident.url) : []
-  },
-}
-
-/** With two nodes, either side can lose a key, an actor or a service, but never both. */
-export const ONE_SIDE = {
-  certain: SMALLER_SIDE.certain,
-  excuse: (what, steps, incident) => SMALLER_SIDE.excuse(what, steps, { ...incident, url: steps[0]?.url }),
 }
 
 /** What the manual says that a fault does on every setup, apart from losing data. */

@@ -40,17 +40,16 @@ async function disrupt(fault) {
   incident.from = now()
   await fault()
   log('waiting for the application to recover')
-  await cluster.merged()
+  await cluster.agreed()
   await ledger.recovery()
   incident.to = now()
 }
 
-/** Status must name the data that a merge or a running cluster's database has lost, and nothing else. */
+/** Status must name the data that a running cluster's database has lost, and nothing else. */
 async function checkStatus() {
-  const isRewound = setup.server !== undefined && incident.backupFrom !== undefined
-  const mustNameLoss = outcome.certain.length > 0 && (incident.isCut || isRewound)
-  const isLoss = ({ id }) => id.includes(setup.server === undefined ? 'discarded-writes' : 'store-rewound')
-  const isExpected = (problem) => (mustNameLoss || outcome.mayReportLoss) && isLoss(problem)
+  const mustNameLoss = setup.server !== undefined && incident.backupFrom !== undefined
+  const isLoss = ({ id }) => id.includes('store-rewound')
+  const isExpected = (problem) => mustNameLoss && isLoss(problem)
   let wrong
   await until(async () => {
     const problems = await cluster.problems()

@@ -1,25 +1,15 @@
 // An ordinary year: what each event may cost on each setup. The table in docs/start/where-data-lives.md states the same for users.
 import { DATABASE_URL, LIMITED_URL, POOLER_URL, REDIS_URL } from '../recipes/network.mjs'
-import {
-  EVERYTHING,
-  NO_DATABASE,
-  NOTHING,
-  ONE_NODE,
-  ONE_SIDE,
-  OVERLAP,
-  SINCE_BACKUP,
-  SMALLER_SIDE,
-  UNACKED,
-} from './outcomes.mjs'
+import { EVERYTHING, NO_DATABASE, NOTHING, ONE_NODE, OVERLAP, SINCE_BACKUP } from './outcomes.mjs'
 
 const onPostgres = { nodes: 3, backup: 'dump', server: 'postgres', url: DATABASE_URL }
 
 /** Each node has its own host. `backup` names a procedure in backups.mjs. */
 const setups = {
-  'memory-2': { nodes: 2, backup: 'export' },
-  'memory-3': { nodes: 3, backup: 'export' },
-  directory: { nodes: 3, backup: 'archive', hasDirectory: true },
-  members: { nodes: 3, backup: 'archive', hasDirectory: true, hasMembers: true },
+  'default-2': { nodes: 2, backup: 'export' },
+  'default-3': { nodes: 3, backup: 'archive' },
+  memory: { nodes: 3, backup: 'export', url: 'memory:' },
+  members: { nodes: 3, backup: 'archive', hasMembers: true },
   postgres: onPostgres,
   redis: { nodes: 3, backup: 'snapshot', server: 'redis', url: REDIS_URL },
   containers: { ...onPostgres, hasContainers: true },
@@ -35,16 +25,16 @@ const deploySetups = {
 
 // biome-ignore format: one column per setup
 const losses = {
-  //                   memory-2      memory-3      directory     members       postgres      redis         containers    isolated
-  'cold-start':       [EVERYTHING,   EVERYTHING,   NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  //                   default-2     default-3     memory        members       postgres      redis         containers    isolated
+  'cold-start':       [NOTHING,      NOTHING,      EVERYTHING,   NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'deploy':           [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      OVERLAP],
   'scale':            [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
   'kill-loader':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'kill-other':       [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
-  'block-loader':     [UNACKED,      UNACKED,      UNACKED,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'block-loader':     [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'block-other':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
-  'cut-loader':       [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'cut-other':        [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
+  'cut-loader':       [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'cut-other':        [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
   'database-restart': [NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NOTHING,      NOTHING,      NOTHING,      NOTHING],
   'backup-restore':   [SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP],
 }

@@ -1,11 +1,12 @@
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { createLogger, silentLogger } from '../../../src/base/logger.ts'
 import type { Process } from '../../../src/erlang/process/process.ts'
 import { encode, type Term } from '../../../src/erlang/term/index.ts'
 import type { BackupEntry } from '../../../src/store/backup/backup-entry.ts'
 import { remoteSteps } from '../../../src/store/backup/backup-server.ts'
 import type { BackupSteps } from '../../../src/store/backup/backup-steps.ts'
 import type { ImportPlan } from '../../../src/store/backup/store-import.ts'
+import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../src/store/engine/service-keys.ts'
 import type { StoreOptions } from '../../../src/store/store-options.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { idle } from '../../erlang/process/observe.ts'
@@ -21,8 +22,8 @@ function refusal(message: string) {
 }
 
 /** Opens a store. Each call of `connect` gets new steps from its server, as each run of the command does. */
-async function open(options: StoreOptions = {}) {
-  const cluster = await startCluster(1, { logger: silentLogger })
+async function open(options: StoreOptions = {}, logger = silentLogger) {
+  const cluster = await startCluster(1, { logger })
   onTestFinished(() => cluster.close())
   const node = cluster.nodes[0]!
   const store = node.store({ name: 'shop', ...options })
@@ -34,7 +35,7 @@ async function open(options: StoreOptions = {}) {
       return idle(self)
     })
   })
-  return { store, connect: () => remoteSteps(caller, node.name, 'shop', 30_000) }
+  return { node, store, connect: () => remoteSteps(caller, node.name, 'shop', 30_000) }
 }
 
 async function readPages(steps: BackupSteps): Promise<(readonly BackupEntry[])[]> {
@@ -67,7 +68,41 @@ describe('an export', () => {
   })
 })
 
+it('the records of a merge that 1.x had not finished are kept and exported, and their service starts', async () => {
+  const lines: string[] = []
+  const { node, store, connect } = await open(
+    {},
+    createLogger((_level, _data, message) => void lines.push(message)),
+  )
+  const head = entry(statePrefix('stock') + HEAD, [0, 0])
+  const entries = [entry(`${statePrefix('stock')}tea`, 3), entry(`${SET_ASIDE_PREFIX}stock\0set\0tea`, 'change')]
+  const steps = await connect()
+  await steps.startImport({ ...PLAN, heads: [head] })
+  await steps.writePage(entries)
+  await steps.finishImport()
+
+  await steps.startExport()
+  expect(new Set((await readPages(steps)).flat())).toEqual(new Set([head, ...entries]))
+  store.service('stock', (state) => ({ handleCall: () => [...state] }))
+  expect(await node.service('stock').call(null)).toEqual([['tea', 3]])
+  expect([...store.keys()]).toEqual([])
+  for (const text of ['never applied', 'interrupted in a merge'])
+    expect(lines).toContainEqual(expect.stringContaining(text))
+})
+
 describe('an import', () => {
+  it('keeps a service from starting on part of its state', async () => {
+    const { node, store, connect } = await open()
+    const steps = await connect()
+    await steps.startImport({ ...PLAN, heads: [entry(statePrefix('stock') + HEAD, [1, 1, 1])] })
+    store.service('stock', (state) => ({ handleCall: () => state.get('tea') }))
+    await expect(node.service('stock').call(null, { timeout: 500 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+
+    await steps.writePage([entry(`${statePrefix('stock')}tea`, 3)])
+    await steps.finishImport()
+    expect(await node.service('stock').call(null)).toBe(3)
+  })
+
   it('keeps lifetimes, skips expired values, and stays ahead of the failovers of the exported store', async () => {
     const { store, connect } = await open()
     const [steps, now] = [await connect(), Date.now()]

@@ -164,7 +164,7 @@ it('a definition that an unlisted loader has relayed runs only for a caller with
   expect(await b.functions.call('f', [], () => () => 1)).toBe(1)
 })
 
-it('defining the current version again writes nothing that could conflict in a merge', async () => {
+it('defining the current version again writes nothing', async () => {
   const { cluster, a, b } = two()
   await using _ = cluster
   for (const { functions } of [a, b, a]) await functions.define('f', { source: '() => 1', version: 1 })

@@ -22,8 +22,8 @@ class Cluster {
   readonly #writes: (() => void)[] = []
   #sequence = 0
 
-  constructor(hasMembers: boolean) {
-    const options = { ...TIMING, hasMembers, now: () => this.now, isCurrent: () => true }
+  constructor(hasQuorum: boolean) {
+    const options = { ...TIMING, hasQuorum, now: () => this.now, isCurrent: () => true }
     this.nodes = NODES.map(
       (name) => new Candidates({ ...options, client: `${name}#1`, read: (key) => this.table.get(key) }),
     )
@@ -91,10 +91,10 @@ class Cluster {
 }
 
 it.each([true, false])(
-  'each lock goes to its oldest candidate, and leaves nothing behind (members: %s)',
-  (hasMembers) => {
+  'each lock goes to its oldest candidate, and leaves nothing behind (quorum: %s)',
+  (hasQuorum) => {
     for (const random of randomRuns(12)) {
-      const cluster = new Cluster(hasMembers)
+      const cluster = new Cluster(hasQuorum)
       const { nodes, table, joined, holders } = cluster
       const revoked: LossReason[] = []
 
@@ -129,20 +129,20 @@ it.each([true, false])(
         })
         const node = random.pick(nodes)
         expect([...node.roles()].sort((a, b) => a.name.localeCompare(b.name))).toEqual(roles)
-        expect([node.size, node.census.size]).toEqual([table.size, new Set([...table.keys()].map(candidateNode)).size])
+        expect(node.size).toBe(table.size)
       }
 
       for (const key of joined.keys()) cluster.leave(key)
       cluster.wait(TIMING.lease)
       expect(cluster.losses).toEqual(revoked)
-      expect(nodes.map((node) => [node.size, node.census.size, [...node.roles()]])).toEqual(NODES.map(() => [0, 0, []]))
+      expect(nodes.map((node) => [node.size, [...node.roles()]])).toEqual(NODES.map(() => [0, []]))
     }
   },
 )
 
-it.each([true, false])('a lock admits the oldest candidates that all accept each other (members: %s)', (hasMembers) => {
+it.each([true, false])('a lock admits the oldest candidates that all accept each other (quorum: %s)', (hasQuorum) => {
   for (const random of randomRuns(20)) {
-    const cluster = new Cluster(hasMembers)
+    const cluster = new Cluster(hasQuorum)
     const { nodes, table, joined, holders } = cluster
     const concurrencies = new Map<string, number>()
     const acceptEachOther = (keys: string[]) => keys.every((key) => keys.length <= (concurrencies.get(key) as number))
@@ -174,23 +174,23 @@ it.each([true, false])('a lock admits the oldest candidates that all accept each
 it.each([
   {
     loss: 'unconfirmed',
-    hasMembers: true,
+    hasQuorum: true,
     survivedMs: TIMING.lease,
     lostMs: revocationDelayMs(TIMING) - TIMING.heartbeat,
   },
-  { loss: 'no-loader', hasMembers: false, survivedMs: 2 * TIMING.heartbeat, lostMs: 3 * TIMING.heartbeat },
+  { loss: 'no-loader', hasQuorum: false, survivedMs: 2 * TIMING.heartbeat, lostMs: 3 * TIMING.heartbeat },
 ])(
   'a holder survives any number of short outages, but not a long one ($loss)',
-  ({ loss, hasMembers, survivedMs, lostMs }) => {
+  ({ loss, hasQuorum, survivedMs, lostMs }) => {
     for (const random of randomRuns(10)) {
-      const cluster = new Cluster(hasMembers)
+      const cluster = new Cluster(hasQuorum)
       const node = random.pick(cluster.nodes)
       const key = cluster.join(node, 'x')
       const outage = (ms: number): void => {
         cluster.wait(TICK_MS + random.below(3000))
         cluster.canRenew = false
         for (let waited = 0; waited < ms; waited += TICK_MS) {
-          if (!hasMembers) node.loaderChanged(undefined)
+          if (!hasQuorum) node.loaderChanged(undefined)
           cluster.wait(TICK_MS)
         }
         cluster.canRenew = true

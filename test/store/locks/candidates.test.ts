@@ -6,7 +6,7 @@ it('a candidate is queued only once, however often its key is reported', () => {
   const versions = new Map<string, Version>()
   const [a, b] = ['a', 'b'].map((name) => {
     const read = (key: string) => versions.get(key)
-    const fixed = { heartbeat: 1000, lease: 5000, hasMembers: true, now: () => 0, isCurrent: () => true }
+    const fixed = { heartbeat: 1000, lease: 5000, hasQuorum: true, now: () => 0, isCurrent: () => true }
     return new Candidates({ client: `${name}@host#1`, read, ...fixed })
   }) as [Candidates, Candidates]
   b.loaderChanged('a@host')
@@ -27,7 +27,7 @@ it('a call to a semaphore does not visit its other holders', () => {
   const countLookups = (concurrency: number): number => {
     const versions = new Map<string, Version>()
     const read = (key: string) => versions.get(key)
-    const fixed = { heartbeat: 1000, lease: 5000, hasMembers: false, now: () => 0, isCurrent: () => true }
+    const fixed = { heartbeat: 1000, lease: 5000, hasQuorum: false, now: () => 0, isCurrent: () => true }
     const node = new Candidates({ client: 'a@host#1', read, ...fixed })
     node.loaderChanged('a@host')
     let sequence = 0

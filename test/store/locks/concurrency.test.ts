@@ -162,19 +162,21 @@ describe('the `concurrency` of a lock', () => {
     await Promise.all([...readers.map(({ release }) => release()), written])
   })
 
-  it('applies to each side of a partition, and to the whole cluster once it has healed', async () => {
-    await using cluster = await startCluster(3, { logger: silentLogger, store: { heartbeat: 100 } })
+  it('admits no caller on the smaller side of a partition, and counts its holder until that has stopped', async () => {
+    await using cluster = await startCluster(3, { logger: silentLogger, store: { heartbeat: 200, lease: 2000 } })
     const [a, b, c] = cluster.nodes.map((node) => node.store()) as [Store, Store, Store]
     await Promise.all([a, b, c].map((store) => store.ready({ nodes: 2 })))
     const take = (store: Store) => store.lock('api', { concurrency: 2 })
 
+    const cutOff = await take(c)
+
     cluster.partition([cluster.nodes[2]])
-    await seen(() => expect([a, c].map(({ status }) => status.nodes.length)).toEqual([2, 1]))
-    const held = await Promise.all([a, b, c, c].map(take))
+    const refused = expect(take(c)).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
+    const held = [...(await Promise.all([a, b].map(take))), cutOff]
+    expect(held.map(({ signal }) => signal.aborted)).toEqual([false, false, true])
+    await refused
     await cluster.heal()
 
-    const kept = () => held.filter(({ signal }) => !signal.aborted)
-    await seen(() => expect(kept().length).toBeLessThanOrEqual(2))
     await Promise.all(held.map(({ release }) => release()))
     await seen(() => expect([a.roles, c.roles]).toEqual([[], []]))
   })

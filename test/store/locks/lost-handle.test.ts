@@ -9,26 +9,25 @@ import { describeServer, REDIS } from '../../engines/database/servers.ts'
 
 const WAIT = { timeout: 30_000 }
 
-it('explains that a lock was lost in a merge, and that its handle must still be released', async () => {
-  await using cluster = await startCluster(2, { logger: silentLogger })
-  const stores = cluster.nodes.map((node) => node.store())
-  await Promise.all(stores.map((store) => store.ready({ nodes: 1, ...WAIT })))
+it('explains that a lock was lost in a partition, and that its handle must still be released', async () => {
+  await using cluster = await startCluster(3, { logger: silentLogger })
+  const [a, b, c] = cluster.nodes.map((node) => node.store({ heartbeat: 200, lease: 1000 }))
+  await Promise.all([a, b, c].map((store) => store.ready({ nodes: 2, ...WAIT })))
+  const lock = await c.lock('job', WAIT)
 
-  cluster.partition(cluster.nodes.slice(1))
-  const locks = await Promise.all(stores.map((store) => store.lock('job', WAIT)))
+  cluster.partition(cluster.nodes.slice(2))
+  expect(await a.lock('job', () => lock.signal.reason, WAIT)).toMatchObject({ code: 'ERR_LOCK_LOST' })
   await cluster.heal()
-  await expect.poll(() => locks.some(({ signal }) => signal.aborted), WAIT).toBe(true)
-  const loser = locks.findIndex(({ signal }) => signal.aborted)
-  expect(locks[loser]?.signal.reason.message).toContain('the store was merged')
+  await c.ready(WAIT)
 
-  await locks[1 - loser]?.release()
-  await expect(stores[loser]?.lock('job', { timeout: 0 })).rejects.toThrow('must release that handle first')
-  await locks[loser]?.release()
-  expect(await stores[loser]?.lock('job', () => 'acquired', WAIT)).toBe('acquired')
+  await using other = await b.lock('job', WAIT)
+  await expect(c.lock('job', { timeout: 0 })).rejects.toThrow('must release that handle first')
+  await Promise.all([lock.release(), other.release()])
+  expect(await c.lock('job', () => 'acquired', WAIT)).toBe('acquired')
 })
 
 describeServer(REDIS, 'a lost lock', (server) => {
-  it.for(['removed', 'disconnected'])('is blamed on the server, not on a loader or a merge (%s)', async (cause) => {
+  it.for(['removed', 'disconnected'])('is blamed on the server, not on a loader (%s)', async (cause) => {
     await using cluster = await startCluster(1, { logger: silentLogger })
     const store = cluster.nodes[0].store({ name: randomUUID(), engine: REDIS.engine(server().url), heartbeat: 100 })
     await using lock = await store.lock('job', WAIT)
@@ -41,6 +40,6 @@ describeServer(REDIS, 'a lost lock', (server) => {
     await lost
 
     expect(lock.signal.reason.message).toContain('server')
-    expect(lock.signal.reason.message).not.toMatch(/loader|merge/)
+    expect(lock.signal.reason.message).not.toMatch('loader')
   })
 })

@@ -40,7 +40,7 @@ describe('a lock with a timeout of 0, on a node without a loader', () => {
   it.for([
     ['waits for a short election', MEMBERS, 1, 'granted'],
     ['is refused once the node is cut off from the members', MEMBERS, 3, 'ERR_NO_QUORUM'],
-    ['keeps waiting if the store has no members', undefined, 3, 'granted'],
+    ['is refused once the node is cut off from automatic voters', undefined, 3, 'ERR_NO_QUORUM'],
   ] as const)('%s', async ([, members, heartbeats, expected]) => {
     const { pass, passUntil, store } = await setup(members === undefined ? {} : { members })
     const { core, roles } = storeInternals(store)

@@ -2,7 +2,7 @@ import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
-import { CREATED, HEAD } from '../../../src/store/engine/service-keys.ts'
+import { HEAD } from '../../../src/store/engine/service-keys.ts'
 import { CallProcessor, type CallProcessorHost } from '../../../src/store/services/call-processor.ts'
 import type { DraftChanges } from '../../../src/store/services/draft.ts'
 import { unchanged, withReplayToken } from '../../../src/store/services/reply-wrappers.ts'
@@ -16,7 +16,6 @@ function scene(handle: (processor: CallProcessor, request: Term) => unknown, sto
   const host: CallProcessorHost = {
     fence: 1,
     id: 1,
-    wallClock: () => 0,
     read: (key) => stored.get(key),
     has: (key) => stored.has(key),
     entries: () => stored,
@@ -97,7 +96,7 @@ describe('the call processor', () => {
     await probe.verify()
   })
 
-  it('does not reply from a state that a merge has replaced, even before it is told of the change', () => {
+  it('does not reply from a state that a snapshot has replaced, even before it is told of the change', () => {
     const { answers, call, host, store, stored, turn } = scene((processor, request) =>
       request === 'count' ? count(processor) : processor.draft.read('count'),
     )
@@ -294,27 +293,26 @@ it.each(['its write fails', 'it is no longer current'])('a processor stops witho
   expect([answers, lost.mock.calls.length]).toEqual([[], 1])
 })
 
-it('a handler or atomic code that throws leaves no change', () => {
+it('a handler that throws leaves no change', () => {
   const fail = (processor: CallProcessor): never => {
     throw count(processor)
   }
-  const { answers, call, processor, turn, writes } = scene(fail)
-  expect(() => processor.atomically(() => fail(processor))).toThrow()
+  const { answers, call, turn, writes } = scene(fail)
   call(1)
   turn()
   expect([answers, writes]).toEqual([[[1, 1]], []])
 })
 
-it("only the first write records the creation time, and each expects its predecessor's version", () => {
+it("each write expects its predecessor's version", () => {
   const { call, host, turn } = scene(count)
   const writes: unknown[] = []
-  host.write = (changes, head, done) => done(writes.push([head, changes.has(CREATED), changes.get(HEAD)]) as never)
+  host.write = (changes, head, done) => done(writes.push([head, changes.get(HEAD)]) as never)
   for (const number of [1, 2]) {
     call(number)
     turn()
   }
   expect(writes).toEqual([
-    ['absent', true, [1, 1, 1]],
-    [1, false, [1, 2, 1]],
+    ['absent', [1, 1, 1]],
+    [1, [1, 2, 1]],
   ])
 })

@@ -5,8 +5,8 @@ import { SimulatedClient } from '../../engines/embedded/simulation/simulated-cli
 import { type StoreNode, StoreNodes, type StoreScene } from '../../fault/store-nodes.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { openStores } from '../stores.ts'
-import { POLL } from './service-partition.ts'
 
+const POLL = { timeout: 30_000, interval: 10 }
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']
 
 describe('a service', { timeout: 120_000 }, () => {
@@ -71,7 +71,7 @@ describe('a service', { timeout: 120_000 }, () => {
 
   it.each([
     { title: 'on a single node', count: 1, members: undefined },
-    { title: 'without members', count: 3, members: undefined },
+    { title: 'with automatic voters', count: 3, members: undefined },
     { title: 'with members', count: 3, members: names },
   ])('keeps its role while a slow start blocks the event loop $title', async ({ count, members }) => {
     const places = names.slice(0, count).map((name) => ({ name }))

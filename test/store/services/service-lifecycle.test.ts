@@ -48,6 +48,13 @@ describe('a service', () => {
     expect([starts, failures]).toEqual([2, []])
   })
 
+  it('fails to start with a merge method, which would never be called', async () => {
+    const { failures, store } = await setup()
+    const service = store.service('old', () => ({ ...instance, merge() {} }))
+    await expect.poll(() => failures[0], EVENTUALLY).toContain('cannot have a merge method')
+    await service.close()
+  })
+
   it('ignores a rewound state once its store has closed', async () => {
     const { store } = await setup()
     const service = store.service('late', () => instance)

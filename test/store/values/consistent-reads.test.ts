@@ -10,7 +10,7 @@ const CONSISTENT = { consistent: true }
 const LATENCY_MS = 20
 const MEMBERS = ['loader', 'near', 'far'].map((name) => `${name}@127.0.0.1`)
 const MODES: [string, StoreOptions][] = [
-  ['without members', {}],
+  ['with automatic voters', {}],
   ['with members', { members: MEMBERS }],
 ]
 

@@ -78,23 +78,30 @@ describeEveryEngine('clear', (open) => {
 })
 
 describe('a computation that outlasts its loader', () => {
-  async function open() {
+  async function open(options = {}) {
     const cluster = await startCluster(2, { logger: silentLogger })
-    const stores = cluster.nodes.map((node) => node.store({ heartbeat: 50 }))
+    const stores = cluster.nodes.map((node) => node.store({ heartbeat: 50, ...options }))
     await Promise.all(stores.map((store) => store.ready({ nodes: 1 })))
     const store = stores.find(({ status }) => status.role === 'follower') as Store
     const loader = cluster.nodes.find(({ name }) => name === store.status.loader) as TsunagiNode
     return { cluster, loader, store, [Symbol.asyncDispose]: () => cluster.close() }
   }
 
-  it('stores its value after a graceful handover', async () => {
+  /** Makes every node forget what it has seen of the log, as a snapshot does. */
+  async function receiveSnapshot(store: Store): Promise<void> {
+    using apply = vi.spyOn(Table.prototype, 'apply')
+    await store.put('other', 1, { durability: 'all' })
+    for (const table of apply.mock.contexts as Table[]) table.patch(table.state(), new Map())
+  }
+
+  it.each(['graceful handover', 'crash'])('stores its value after a %s', async (ending) => {
     await using scene = await open()
     const { loader, store } = scene
     const first = new HeldComputation<string>()
     const read = store.get('k', first.run)
     await first.begun.promise
 
-    await loader.leave()
+    await (ending === 'crash' ? scene.cluster.stop(loader) : loader.leave())
     first.value.resolve('value')
     expect([await read, store.peek('k'), first.calls]).toEqual(['value', 'value', 1])
   })
@@ -119,10 +126,11 @@ describe('a computation that outlasts its loader', () => {
   })
 
   it('does not store its value if its new lease overtakes a deletion', async () => {
-    await using scene = await open()
+    const options = { heartbeat: 50, loader: ['node1@127.0.0.1', 'node2@127.0.0.1'] }
+    await using scene = await open(options)
     const { cluster, loader, store } = scene
     const third = await cluster.add()
-    await third.store({ heartbeat: 50 }).put('joined', true, { durability: 'all' })
+    await third.store(options).put('joined', true, { durability: 'all' })
     const row = new HeldComputation<string>()
     const read = third.store().get('k', row.run)
     await row.begun.promise
@@ -133,17 +141,19 @@ describe('a computation that outlasts its loader', () => {
       ...args
     ) {
       const { applyTo } = Replica.prototype
+      let catchUp = () => {}
       using _lag = vi.spyOn(Replica.prototype, 'applyTo').mockImplementation(function (this: Replica, ...upTo) {
-        if (this.options.self !== third.name) applyTo.apply(this, upTo)
+        if (this.options.self === third.name) catchUp = () => applyTo.apply(this, upTo)
+        else applyTo.apply(this, upTo)
       })
       await store.delete('k')
-      return await this.lease(...args)
+      return await this.lease(...args).finally(() => void setImmediate().then(catchUp))
     })
     row.value.resolve('old')
-    expect([await read, await store.get('k', STRICT)]).toEqual(['old', undefined])
+    expect([await read, await store.get('k', STRICT), row.calls]).toEqual(['old', undefined, 1])
   })
 
-  it.each(['snapshot', 'merge'])('runs again after a %s, which may have hidden a deletion', async (gap) => {
+  it('runs again after a snapshot, which may have hidden a deletion', async () => {
     await using scene = await open()
     const { cluster, loader, store } = scene
     const third = await cluster.add()
@@ -152,29 +162,8 @@ describe('a computation that outlasts its loader', () => {
     const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
     await first.begun.promise
 
-    if (gap === 'merge') {
-      cluster.partition([third])
-      await Promise.all([third.store().delete('k'), third.store().put('merged', true)])
-      await cluster.heal()
-      await vi.waitUntil(() => store.has('merged'), { timeout: 10_000 })
-    } else {
-      using apply = vi.spyOn(Table.prototype, 'apply')
-      await store.put('other', 1, { durability: 'all' })
-      for (const table of apply.mock.contexts as Table[]) table.patch(table.state(), new Map())
-    }
+    await receiveSnapshot(store)
     await loader.leave()
-    first.value.resolve('old')
-    expect(await read).toBe('new')
-  })
-
-  it('runs again after a crash, because the loader may have seen a deletion', async () => {
-    await using scene = await open()
-    const { loader, store } = scene
-    const first = new HeldComputation<string>()
-    const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
-    await first.begun.promise
-
-    await scene.cluster.stop(loader)
     first.value.resolve('old')
     expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
   })
@@ -215,6 +204,7 @@ describe('a computation that outlasts its loader', () => {
     const before = store.get('k', first.run)
     await first.begun.promise
 
+    await receiveSnapshot(store)
     await scene.cluster.stop(loader)
     const after = store.get('k', () => 'new')
     first.value.resolve('old')
@@ -231,6 +221,7 @@ describe('a computation that outlasts its loader', () => {
     })
     await first.begun.promise
 
+    await receiveSnapshot(store)
     await scene.cluster.stop(loader)
     first.value.resolve('old')
     await second.begun.promise
@@ -262,6 +253,7 @@ describe('a computation that outlasts its loader', () => {
     await first.begun.promise
     const late = get().catch(({ code }) => code)
 
+    await receiveSnapshot(store)
     await scene.cluster.stop(loader)
     first.value.resolve('old')
     expect([await early, await late, store.has('k')]).toEqual(['old', 'ERR_TIMEOUT', false])

@@ -15,7 +15,7 @@ function setUp(entry?: FakeEntry, isRemote = false) {
     counts: { hits: 0, misses: 0, stale: 0 },
     gate: {
       isOpen: true,
-      rejectIfImporting() {},
+      rejectIfUnusable() {},
       async wait() {
         core.gate.isOpen = true
         core.entry = { value: 'loaded' }

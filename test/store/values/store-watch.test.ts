@@ -21,6 +21,8 @@ function watchedTable() {
   const core = {
     engine: { entries: () => entries, read: (key: string) => entries.get(key) },
     features: { fetch },
+    gate: { isOpen: true },
+    splitListeners: new Callbacks(),
     finishLoading: () => {},
     isExpired: () => false,
     onChange: (listener: (change: Change) => void) => listeners.add(listener),

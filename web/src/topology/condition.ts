@@ -14,6 +14,7 @@ export const LABEL_BY_KIND: Readonly<Record<ProblemKind, string>> = {
   lost: 'lost',
   'disk-failed': 'disk is failing',
   'disk-full': 'disk is full',
+  'split-copy': 'store is split',
   divided: 'store is divided',
   store: 'store is read-only',
   'gave-up': 'a service gave up',

@@ -18,6 +18,7 @@ export function problemHref({ item, kind, links, nodes }: Problem): string {
     case 'mailbox':
       return panelHref('processes', undefined, { node, ...filter })
     case 'store':
+    case 'split-copy':
     case 'divided':
       return panelHref('store', undefined, item === null ? {} : { store: item })
     case 'discovery':

@@ -68,7 +68,7 @@ export class Channel {
 
   add(socket: AcceptedSocket, data: unknown): void {
     const number = ++this.#lastSocket
-    const sequence: MessageSequence = { last: undefined, isBroken: false, lastChange: 0 }
+    const sequence: MessageSequence = { last: undefined, isBroken: false }
     const member: Member = { number, socket, data, phase: 'unsent', inFlight: 0, ...sequence }
     this.#members.set(number, member)
     socket.onChange = () => this.#pump(member)
@@ -103,16 +103,15 @@ export class Channel {
   async sync(): Promise<void> {
     const members = [...this.#members.values()].filter(({ phase }) => phase !== 'unsent')
     const sockets = members.map(({ number }) => number)
-    const lastChanges = members.map(({ lastChange }) => lastChange)
     const [hadGap, fenceBefore] = [this.#hasGap, this.#fence]
     this.#hasGap = false
 
     try {
-      const reply = await this.#owner.call(this.address, SYNC_METHOD, [this.id, sockets, hadGap, lastChanges])
+      const reply = await this.#owner.call(this.address, SYNC_METHOD, [this.id, sockets, hadGap])
       const [fence, unknown] = reply as SyncReply
       for (const number of unknown) this.#forget(this.#members.get(number))
 
-      // After a partition, the instance that survives can have the lower fence. Its commit has proved that it is current.
+      // If a server has lost writes, a later instance can have a lower fence. Its commit has proved that it is current.
       if (hadGap && fence < fenceBefore && this.#fence === fenceBefore) {
         this.#fence = fence
         this.#hasGap = true

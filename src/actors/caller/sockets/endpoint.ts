@@ -5,16 +5,13 @@ import { LogThrottle } from '../../../base/log-throttle.ts'
 import { setLatest } from '../../../base/maps.ts'
 import type { CallRouter } from '../../../calls/caller/call-attempts.ts'
 import { CallTransport } from '../../../calls/protocol/transport.ts'
-import { decodeValue, type WireMessage } from '../../../calls/protocol/wire.ts'
+import type { WireMessage } from '../../../calls/protocol/wire.ts'
 import type { PgScope } from '../../../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Pid, type Term } from '../../../erlang/term/index.ts'
 import { internalsOf } from '../../../node/internals.ts'
-import type { Entry } from '../../../store/engine/engine.ts'
 import type { ActorNode } from '../../api/actor.ts'
-import type { StoredConnection } from '../../connections/hosted-connection.ts'
-import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId, STOPPED } from '../../protocol/connection-wire.ts'
+import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from '../../protocol/connection-wire.ts'
 import { actorAddress, isValidId, splitAddress } from '../../protocol/wire.ts'
-import { valueBytes } from '../../records/record-format.ts'
 import type { GatewayLinks } from '../../runtime/environment.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { Gateway } from './gateway.ts'
@@ -103,12 +100,6 @@ export class ConnectionEndpoint implements GatewayLinks {
       this.#warn(node, { err: error, node }, `messages to the sockets on ${node} were lost: ${errorMessage(error)}`)
       return false
     }
-  }
-
-  /** Makes the gateway of a stored connection check its sockets, even if their actor has no instance that could ask. */
-  requestSync(connection: Entry): void {
-    const [channel, , gateway] = decodeValue(valueBytes(connection)) as StoredConnection
-    this.send(gateway, [STOPPED, channel, '', 0, false])
   }
 
   flush(gateway: GatewayId): Promise<boolean> {

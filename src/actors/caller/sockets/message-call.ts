@@ -1,4 +1,3 @@
-import { KIND_FIELD, REPLY_FIELD, RESULT, type WireMessage } from '../../../calls/protocol/wire.ts'
 import type { Term } from '../../../erlang/term/index.ts'
 import { ActorCall } from '../actor-call.ts'
 
@@ -8,8 +7,6 @@ export interface MessageSequence {
   last: MessageCall | undefined
   /** A call has failed, so no further message may be sent. */
   isBroken: boolean
-  /** See `protocol/connection-wire.ts`. A message that the actor has dropped counts too, so that no other instance handles later ones. */
-  lastChange: number
 }
 
 /**
@@ -29,17 +26,6 @@ export class MessageCall extends ActorCall {
     sequence.last = this
     this.#sequence = sequence
     return this.start()
-  }
-
-  override attempt(host: string, header: Term): void {
-    super.attempt(host, [...(header as Term[]), this.#sequence?.lastChange])
-  }
-
-  override receive(message: WireMessage, bytes: number): void {
-    if (this.#sequence !== undefined && message[KIND_FIELD] === RESULT && typeof message[REPLY_FIELD] === 'boolean') {
-      this.#sequence.lastChange = Math.max(this.#sequence.lastChange, this.number)
-    }
-    super.receive(message, bytes)
   }
 
   override fail(error: unknown, description?: Term): void {

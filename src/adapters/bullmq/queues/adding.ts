@@ -62,9 +62,9 @@ function insert(op: QueueOperation, job: Job, place: 'wait' | 'delayed' | 'waiti
   }
 }
 
-function newJob({ now, queues }: QueueOperation, id: string, json: NewJob, parentKey: string | undefined): Job {
+function newJob({ now }: QueueOperation, id: string, json: NewJob, parentKey: string | undefined): Job {
   const { data = '{}', name, opts = {}, parent, timestamp = now } = json
-  const job: Job = { id, name, data, opts, place: 'wait', rank: 0, order: 0, timestamp, origin: queues.origins.next() }
+  const job: Job = { id, name, data, opts, place: 'wait', rank: 0, order: 0, timestamp }
   const repeatJobKey = json.repeatJobKey ?? opts.repeatJobKey
   const delay = Number(opts.delay)
   if (delay) job.delay = delay

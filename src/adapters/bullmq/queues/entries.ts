@@ -22,7 +22,7 @@ export type EntryKind =
   | 'limiter'
   /** Everything else about the queue. */
   | 'queue'
-  /** A {@link ServerRecord}. This entry belongs to no queue, and has no names. */
+  /** Written only by 1.x, for its merges. This entry belongs to no queue. */
   | 'server'
 
 /** The maximum UTF-8 length of a name. An entry's key contains up to four names. */

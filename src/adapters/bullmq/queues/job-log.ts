@@ -13,27 +13,6 @@ export class JobLog {
     return this.#rows
   }
 
-  /**
-   * Returns the rows of another copy of this log that this copy lacks. Rows that this copy has already trimmed are not
-   * missing.
-   */
-  findMissing(parts: readonly StoredRows[]): string[] {
-    const rows = parts
-      .toSorted(([a], [b]) => a - b)
-      .flatMap(([first, rows]) => rows.slice(Math.max(0, this.#first - first)))
-
-    // Rows before the first of these chunks are common to both copies. Later rows can repeat, so compare their counts.
-    const start = parts.reduce((lowest, [first]) => Math.min(lowest, first), Number.POSITIVE_INFINITY)
-    const counts = new Map<string, number>()
-    for (const row of this.#rows.slice(Math.max(0, start - this.#first))) counts.set(row, (counts.get(row) ?? 0) + 1)
-
-    return rows.filter((row) => {
-      const count = counts.get(row) ?? 0
-      counts.set(row, count - 1)
-      return count <= 0
-    })
-  }
-
   /** Appends a row, and returns the numbers of the chunks that changed. */
   add(row: string): number[] {
     this.#rows.push(row)

@@ -23,10 +23,6 @@ export interface Job {
   rank: number
   order: number
   readonly timestamp: number
-  /** Identifies the job across a partition: see `origins.ts`. Version 0.3.0 does not set it. */
-  readonly origin?: string | undefined
-  /** How often the job was retried after it had finished. A merge prefers the side with the later run. */
-  reruns?: number
   delay?: number | undefined
   priority?: number | undefined
   attemptsMade?: number
@@ -57,7 +53,6 @@ export interface Job {
 
 /** The fields that change when a worker takes a job. */
 const ACTIVATION_FIELDS = [
-  'origin',
   'place',
   'rank',
   'order',

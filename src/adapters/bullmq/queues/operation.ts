@@ -254,8 +254,6 @@ export class QueueOperation implements RequestContext {
     logs.delete(job.id)
     this.saveLog(job.id, parts)
 
-    // Other jobs can safely run again, but a merge could restore a parent with only some of its children's results.
-    if (children.has(job.id)) this.queues.saveOrigins()
     for (const child of children.get(job.id)?.keys ?? []) this.setChild(job.id, child, undefined)
   }
 

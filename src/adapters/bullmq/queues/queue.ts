@@ -77,8 +77,6 @@ export interface Scheduler {
   /** The next job, and when it is due. */
   readonly jobId: string
   readonly next: number
-  /** Identifies the upsert that defined the scheduler: see `origins.ts`. Version 0.3.0 does not set it. */
-  readonly origin?: string | undefined
 }
 
 /** The number of finished jobs, in total and per minute. */
@@ -104,13 +102,8 @@ export interface Marker {
   readonly score: number
 }
 
-/** The value of a `queue` entry. Version 0.3.0 neither reads nor writes `metaChangedAt`. */
-export type QueueRecord = readonly [
-  meta: Queue['meta'],
-  metrics: Queue['metrics'],
-  reservedIds: number,
-  metaChangedAt?: Readonly<Record<string, number>>,
-]
+/** The value of a `queue` entry. 1.x appended a fourth item, for its merges. */
+export type QueueRecord = readonly [meta: Queue['meta'], metrics: Queue['metrics'], reservedIds: number]
 
 /** The complete state of one queue. */
 export class Queue {
@@ -142,10 +135,6 @@ export class Queue {
   readonly readers: Waiter<string>[] = []
   /** The due time of a job that became the earliest delayed job while no worker was polling. */
   nextDue: number | undefined
-  /** `meta` as it was last stored. */
-  #storedMeta: Queue['meta'] = {}
-  /** When each field of `meta` was last set or removed. After a partition, the later change wins. */
-  #metaChangedAt: Record<string, number> = {}
 
   /** @param jobs restored jobs, which the caller must add to their lists */
   constructor(key: string, jobs = new Map<string, Job>()) {
@@ -158,7 +147,7 @@ export class Queue {
     const { children, deduplications, events, jobs, meta, metrics, readers, schedulers, workers } = this
     if (jobs.size > 0 || this.reservedIds > 0 || this.limiter.until > 0) return false
     if (children.size + deduplications.size + events.size + schedulers.size > 0) return false
-    return readers.length + workers.length + Object.keys({ ...meta, ...metrics, ...this.#metaChangedAt }).length === 0
+    return readers.length + workers.length + Object.keys({ ...meta, ...metrics }).length === 0
   }
 
   /** The number of jobs that are ready to run. */
@@ -183,38 +172,14 @@ export class Queue {
     return this.children.get(parentId)?.count(state) ?? 0
   }
 
-  /** Returns the record to store, and timestamps the settings that have changed since the previous record. */
-  toRecord(now: number): QueueRecord {
-    const { meta } = this
-    for (const field of Object.keys({ ...this.#storedMeta, ...meta })) {
-      if (meta[field] !== this.#storedMeta[field]) this.#metaChangedAt[field] = now
-    }
-    this.#storedMeta = { ...meta }
-    return [meta, this.metrics, this.reservedIds, this.#metaChangedAt]
+  toRecord(): QueueRecord {
+    return [this.meta, this.metrics, this.reservedIds]
   }
 
   /** Replaces the settings, metrics and id counter from a stored record. */
-  load([meta, metrics, reservedIds, metaChangedAt]: QueueRecord): void {
+  load([meta, metrics, reservedIds]: QueueRecord): void {
     this.meta = meta
     this.metrics = metrics
     this.lastId = this.reservedIds = reservedIds
-    this.#storedMeta = { ...meta }
-    this.#metaChangedAt = { ...metaChangedAt }
-  }
-
-  /** Adopts each setting that the other side of a partition changed later than this side did. */
-  mergeMeta([meta, , , changedAt = {}]: QueueRecord): void {
-    for (const field of new Set([...Object.keys(meta), ...Object.keys(changedAt)])) {
-      const ownTime = this.#metaChangedAt[field] ?? (field in this.meta ? 0 : -1)
-      const otherTime = changedAt[field] ?? 0
-      if (otherTime <= ownTime) continue
-
-      this.#metaChangedAt[field] = otherTime
-      for (const target of [this.meta, this.#storedMeta]) {
-        const value = meta[field]
-        if (value === undefined) delete target[field]
-        else target[field] = value
-      }
-    }
   }
 }

@@ -3,13 +3,12 @@ import { getOrAdd } from '../../../base/maps.ts'
 import { EntryChanges, entryKey } from './entries.ts'
 import { eventBytes, type QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
-import { JobIds } from './job-ids.ts'
+import { nextJobId } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
-import { Origins } from './origins.ts'
 import { isExpired, JobChildren, Queue } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
 import { EVENT_TTL_MS, StoredEvents } from './stored-events.ts'
-import { parseEntries, type ServerRecord, type StoredQueue } from './stored-queues.ts'
+import { parseEntries, type StoredQueue } from './stored-queues.ts'
 
 /** The default lock duration, in milliseconds. */
 export const DEFAULT_LOCK_MS = 30_000
@@ -32,8 +31,6 @@ function defaultEventLimits(): EventLimits {
  */
 export class Queues {
   readonly changes = new EntryChanges()
-  readonly ids = new JobIds()
-  readonly origins = new Origins()
   /** The server's monotonic clock, used for locks, rate limits and events. */
   readonly now: () => number
   readonly #queues = new Map<string, Queue>()
@@ -44,7 +41,6 @@ export class Queues {
   /** The size of the events that were added since the limits were last checked. */
   #uncheckedBytes = 0
   #order = 0
-  #client: string | undefined
 
   constructor(now: () => number, eventLimits = defaultEventLimits()) {
     this.#eventLimits = eventLimits
@@ -76,24 +72,11 @@ export class Queues {
 
   /** Returns a queue's next automatic job id. */
   nextId(queue: Queue): string {
-    return this.ids.next(queue, () => this.saveQueue(queue))
+    return nextJobId(queue, () => this.saveQueue(queue))
   }
 
   saveQueue(queue: Queue): void {
-    this.changes.set(entryKey('queue', queue.key), () => queue.toRecord(this.now()))
-  }
-
-  /** Records that this server runs in the process `client`, for the server that takes over next. */
-  saveServer(client: string): void {
-    this.#client = client
-    this.saveOrigins()
-  }
-
-  /** Records which jobs this server has seen, so that no later merge restores one that it has removed. */
-  saveOrigins(): void {
-    const client = this.#client
-    if (client === undefined) return
-    this.changes.set(entryKey('server'), (): ServerRecord => ({ client, origins: this.origins.vector }))
+    this.changes.set(entryKey('queue', queue.key), () => queue.toRecord())
   }
 
   // --- Events ---
@@ -173,25 +156,20 @@ export class Queues {
 
   // --- Failover ---
 
-  /** Loads the entries that a previous server stored. Returns that server's client id, if it recorded one. */
-  *restore(entries: Iterable<readonly [key: string, json: string]>): QueueSteps<string | undefined> {
-    const { queues, server } = yield* parseEntries(entries)
-    this.origins.restore(server?.origins ?? [])
-
-    for (const [key, stored] of queues) {
+  /** Loads the entries that a previous server stored. */
+  *restore(entries: Iterable<readonly [key: string, json: string]>): QueueSteps {
+    for (const [key, stored] of yield* parseEntries(entries)) {
       const queue = new Queue(key, stored.jobs)
       this.#queues.set(key, queue)
       yield* this.#restoreJobs(queue, stored)
       yield* this.#restoreQueue(queue, stored)
     }
-    return server?.client
   }
 
   *#restoreJobs(queue: Queue, stored: StoredQueue): QueueSteps {
     for (const job of queue.jobs.values()) {
       queue.lists[job.place].add(job)
       this.#order = Math.max(this.#order, Math.abs(job.order))
-      this.origins.observe(job.origin)
       // Lock deadlines are not stored, so each lock gets its full duration again.
       if (job.token !== undefined) queue.locks.set(job.id, this.now() + (job.lock ?? DEFAULT_LOCK_MS))
       yield
@@ -223,7 +201,6 @@ export class Queues {
 
     for (const [id, scheduler] of stored.schedulers) {
       queue.schedulers.set(id, scheduler)
-      this.origins.observe(scheduler.origin)
       yield
     }
 

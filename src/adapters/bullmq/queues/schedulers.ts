@@ -85,7 +85,7 @@ export function addJobScheduler(
   if (templateData && templateData !== '{}') fields.data = templateData
   if (templateOpts !== undefined && Object.keys(templateOpts).length > 0) fields.opts = JSON.stringify(templateOpts)
 
-  return [addNext(op, id, { fields, origin: op.queues.origins.next() }, next, jobOpts), Math.max(0, next - now)]
+  return [addNext(op, id, fields, next, jobOpts), Math.max(0, next - now)]
 }
 
 /** Returns the first time after `now` that is a multiple of `every` plus `offset`. */
@@ -124,7 +124,7 @@ function freeSlot(
 function addNext(
   op: QueueOperation,
   id: string,
-  { fields, origin }: Pick<Scheduler, 'fields' | 'origin'>,
+  fields: Scheduler['fields'],
   due: number,
   jobOpts: JobsOptions,
 ): string {
@@ -136,7 +136,7 @@ function addNext(
     opts: { ...jobOpts, jobId, delay: Math.max(0, due - op.now) },
     repeatJobKey: id,
   })
-  op.setScheduler(id, { fields, next: due, jobId, origin })
+  op.setScheduler(id, { fields, next: due, jobId })
   return jobId
 }
 
@@ -160,7 +160,7 @@ export function updateJobSchedulerNextMillis(
     return null
   }
   fields.ic = `${Number(fields.ic ?? 1) + 1}`
-  return addNext(op, id, scheduler, next, jobOpts)
+  return addNext(op, id, scheduler.fields, next, jobOpts)
 }
 
 /** Returns 1 if there is no such scheduler. */

@@ -1,21 +1,13 @@
-// Parses stored entries, for a failover or a merge.
+// Parses stored entries, for a server that takes over.
 import { getOrAdd } from '../../../base/maps.ts'
 import { type EntryKind, parseEntryKey } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
 import type { StoredRows } from './job-log.ts'
-import type { OriginVector } from './origins.ts'
 import type { ChildJob, Deduplication, Queue, QueueRecord, Scheduler } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
 
-/** The value of the `server` entry, which describes the server that last wrote the state. */
-export interface ServerRecord {
-  /** The client id of the server's process. */
-  readonly client: string
-  readonly origins: OriginVector
-}
-
-/** The parsed entries of one queue. For a merge, these are only the entries that have changed. */
+/** The parsed entries of one queue. */
 export class StoredQueue {
   /** A job whose data is stored separately has no `data` here. */
   readonly jobs = new Map<string, Job>()
@@ -29,8 +21,6 @@ export class StoredQueue {
   readonly eventBatches = new Map<number, QueueEvent[]>()
   record: QueueRecord | undefined
   limiter: Queue['limiter'] | undefined
-  /** Only for a merge: the deleted entries, by kind and then by first name. The values are their second names. */
-  readonly deleted = new Map<EntryKind, Map<string, string[]>>()
 
   /** Ignores unknown kinds, which a later version may have written. */
   add(kind: EntryKind, name: string, part: string, value: unknown): void {
@@ -44,11 +34,6 @@ export class StoredQueue {
     else if (kind === 'events') this.eventBatches.set(Number(name), value as QueueEvent[])
     else if (kind === 'limiter') this.limiter = value as Queue['limiter']
     else if (kind === 'queue') this.record = value as QueueRecord
-  }
-
-  addDeletion(kind: EntryKind, name: string, part: string): void {
-    const names = getOrAdd(this.deleted, kind, () => new Map<string, string[]>())
-    getOrAdd(names, name, () => []).push(part)
   }
 
   /** Completes each job with its `data` and `active` entries. */
@@ -66,26 +51,18 @@ export class StoredQueue {
   }
 }
 
-/** @param entries keys with their JSON values. An undefined value is a deletion */
+/** Returns the entries by queue. @param entries keys with their JSON values */
 export function* parseEntries(
-  entries: Iterable<readonly [key: string, json: string | undefined]>,
-): QueueSteps<{ readonly queues: Map<string, StoredQueue>; readonly server: ServerRecord | undefined }> {
+  entries: Iterable<readonly [key: string, json: string]>,
+): QueueSteps<Map<string, StoredQueue>> {
   const queues = new Map<string, StoredQueue>()
-  let server: ServerRecord | undefined
-
   for (const [key, json] of entries) {
     const [kind, queueKey = '', name = '', part = ''] = parseEntryKey(key)
-    if (kind === 'server') {
-      server = json === undefined ? undefined : JSON.parse(json)
-      continue
-    }
-
-    const queue = getOrAdd(queues, queueKey, () => new StoredQueue())
-    if (json === undefined) queue.addDeletion(kind, name, part)
-    else queue.add(kind, name, part, JSON.parse(json))
+    if (kind === 'server') continue
+    getOrAdd(queues, queueKey, () => new StoredQueue()).add(kind, name, part, JSON.parse(json))
     yield
   }
 
   for (const queue of queues.values()) yield* queue.assembleJobs()
-  return { queues, server }
+  return queues
 }

@@ -249,7 +249,6 @@ function reopen(op: QueueOperation, job: Job): string {
   if (job.place === 'completed') job.returnvalue = undefined
   // Version 0.3 kept `deferredFailure` on failed jobs.
   else job.failedReason = job.deferredFailure = undefined
-  job.reruns = (job.reruns ?? 0) + 1
   childRetried(op, job)
   return job.place
 }

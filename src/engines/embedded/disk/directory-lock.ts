@@ -39,12 +39,14 @@ interface LockFile {
   readonly token: string
   /** The name of the store. Version 0.2.0 does not write it. */
   readonly store?: string | undefined
+  /** The incarnation of the store. Versions up to 1.1.0 do not write it. */
+  readonly client?: string | undefined
   /** The store is being opened or closed. */
   readonly busy?: boolean | undefined
 }
 
 /** The store that has locked a directory. */
-export interface DirectoryHolder extends Pick<LockFile, 'store' | 'busy'> {
+export interface DirectoryHolder extends Pick<LockFile, 'store' | 'busy' | 'client'> {
   readonly directory: string
   /** A human-readable description of the holder's process. */
   readonly process: string
@@ -58,6 +60,8 @@ const MAX_ATTEMPTS = 10
 const HEARTBEAT_INTERVAL_MS = 2000
 /** A process that cannot be checked directly is presumed dead after this long without a heartbeat. */
 const STALE_LOCK_TIMEOUT_MS = 10_000
+/** A heartbeat that is this much late, by either clock, shows that the process was suspended. */
+const MAX_HEARTBEAT_DELAY_MS = 3000
 
 /** This process's locks by token. A lock has `ended` if it was released, but its file could not be deleted. */
 const ownLocks = new Map<string, 'running' | 'ended'>()
@@ -86,14 +90,19 @@ export class DirectoryLock {
   /** Resolves when the pending heartbeat is written. Never rejects. */
   #writing: Promise<void> | undefined
   #released = false
+  /** When the last two heartbeats began that found the lock in place. */
+  #renewals: readonly [earlier: Moment, later: Moment] = [moment(), moment()]
 
-  private constructor(directory: string, owner: LockFile, file: number, isContested: boolean) {
+  private constructor(directory: string, owner: LockFile, file: number, isContested: boolean, heartbeats: Heartbeats) {
     this.directory = directory
     this.isContested = isContested
     this.#owner = owner
     this.#file = file
     this.#bytes = Buffer.from(JSON.stringify(owner))
-    this.#timer = every(HEARTBEAT_INTERVAL_MS, systemClock, () => void this.#beat())
+    this.#timer = every(HEARTBEAT_INTERVAL_MS, systemClock, () => {
+      heartbeats.tick()
+      void this.#beat()
+    })
     ownLocks.set(owner.token, 'running')
   }
 
@@ -102,12 +111,18 @@ export class DirectoryLock {
    *
    * @param store the name of the store
    * @param heartbeats the heartbeats observed so far for holders that cannot be checked directly
+   * @param client the incarnation of the store
    * @throws a file system error
    */
-  static take(directory: string, store: string, heartbeats: Heartbeats): DirectoryLock | DirectoryHolder {
+  static take(
+    directory: string,
+    store: string,
+    heartbeats: Heartbeats,
+    client?: string,
+  ): DirectoryLock | DirectoryHolder {
     mkdirSync(directory, { recursive: true })
     const path = join(directory, LOCK_FILE)
-    const owner = ownLockFile(store)
+    const owner = { ...ownLockFile(store), client }
     const own = `${path}.${owner.token}`
     let isContested = false
 
@@ -115,16 +130,14 @@ export class DirectoryLock {
       createLockFile(own, owner)
       for (let attempt = 1; ; attempt++) {
         const file = tryToLink(own, path) ? openLinked(own, path, owner) : undefined
-        if (file !== undefined) return new DirectoryLock(directory, owner, file, isContested)
+        if (file !== undefined) return new DirectoryLock(directory, owner, file, isContested, heartbeats)
 
         const holder = readLockFile(path)
         if (holder === undefined) continue
 
         const state = checkProcess(holder) ?? heartbeats.check(path, own)
         if (state === 'running' || state === 'unknown' || attempt === MAX_ATTEMPTS) {
-          const process = holder === 'unreadable' ? 'another process' : `process ${holder.pid} on ${holder.host}`
-          const { store, busy } = holder === 'unreadable' ? {} : holder
-          return { directory, process, store, busy, isRunning: state === 'running' }
+          return describeHolder(directory, holder, state === 'running')
         }
 
         isContested ||= state === 'silent'
@@ -133,6 +146,20 @@ export class DirectoryLock {
     } finally {
       bestEffort(() => rmSync(own, { force: true }))
     }
+  }
+
+  /** The process that a directory's lock file names, whether or not it is still running. @throws a file system error */
+  static lastHolder(directory: string): DirectoryHolder | undefined {
+    const holder = readLockFile(join(directory, LOCK_FILE))
+    return holder && describeHolder(directory, holder, false)
+  }
+
+  /**
+   * Whether the lock may have expired. It stays true for one more heartbeat after a pause, because another process may
+   * already have decided to take over.
+   */
+  get isOverdue(): boolean {
+    return elapsedSince(this.#renewals[0]) > 2 * HEARTBEAT_INTERVAL_MS + MAX_HEARTBEAT_DELAY_MS
   }
 
   /** Tells other processes whether the store is being opened or closed. A new lock starts out busy. */
@@ -160,7 +187,12 @@ export class DirectoryLock {
 
   /** Like {@link isHeld}, without a trip through the thread pool. It can block on a network file system. */
   isHeldSync(): boolean {
-    return isInPlace(fstatSync(this.#file))
+    try {
+      return isInPlace(fstatSync(this.#file))
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === 'ESTALE') return false
+      throw error
+    }
   }
 
   /** Idempotent, and never throws. A lock file that cannot be deleted expires like that of a crashed process. */
@@ -190,11 +222,13 @@ export class DirectoryLock {
   async #writeHeartbeat(): Promise<void> {
     for (let written: Buffer | undefined; written !== this.#bytes; ) {
       written = this.#bytes
+      const startedAt = moment()
       const error = await new Promise((done) => write(this.#file, this.#bytes, 0, this.#bytes.length, 0, done))
       const now = new Date(wallClock())
       if (error !== null) await new Promise((done) => futimes(this.#file, now, now, done))
       // Network file systems flush pending writes when the file's attributes are requested.
-      await new Promise((done) => fstat(this.#file, done))
+      const isHeld = await this.isHeld().catch(() => false)
+      if (isHeld) this.#renewals = [this.#renewals[1], startedAt]
     }
     this.#writing = undefined
   }
@@ -203,6 +237,16 @@ export class DirectoryLock {
 /** Tracks the heartbeats of lock holders that cannot be checked directly. */
 export class Heartbeats {
   readonly #seen = new Map<string, { readonly writtenAt: number; readonly at: number; readonly isRenewed: boolean }>()
+  #awakeAt: Moment | undefined
+  /** When this process last resumed, by the monotonic clock. */
+  #resumedAt = Number.NEGATIVE_INFINITY
+
+  /** Records that this process is running. Call it at least once per heartbeat. */
+  tick(): void {
+    const gapMs = this.#awakeAt === undefined ? 0 : elapsedSince(this.#awakeAt)
+    this.#awakeAt = moment()
+    if (gapMs > HEARTBEAT_INTERVAL_MS + MAX_HEARTBEAT_DELAY_MS) this.#resumedAt = this.#awakeAt.monotonic
+  }
 
   /**
    * Returns `silent` if the last heartbeat is so old that the holder is presumed dead.
@@ -211,6 +255,7 @@ export class Heartbeats {
    * @param now a file that was just written. Its mtime comes from the same clock, which may be on another machine
    */
   check(path: string, now: string): 'running' | 'silent' | 'unknown' {
+    this.tick()
     const writtenAt = lastWrite(path)
     const before = this.#seen.get(path)
     const isRenewed = before !== undefined && before.writtenAt !== writtenAt
@@ -219,9 +264,30 @@ export class Heartbeats {
     if (isRenewed) return 'running'
     // If the wall clock was set back, only this process's monotonic clock gives the right duration.
     const silence = Math.max(lastWrite(now) - writtenAt, monotonicNow() - last.at)
-    if (silence >= STALE_LOCK_TIMEOUT_MS) return 'silent'
+    // When a laptop wakes up, every lock is old, although its holder has only slept as long as this process.
+    if (Math.min(silence, monotonicNow() - this.#resumedAt) >= STALE_LOCK_TIMEOUT_MS) return 'silent'
     return last.isRenewed ? 'running' : 'unknown'
   }
+}
+
+/** A time by both clocks. The monotonic one stands still while the machine sleeps, and the wall clock can be set back. */
+interface Moment {
+  readonly monotonic: number
+  readonly wall: number
+}
+
+function moment(): Moment {
+  return { monotonic: monotonicNow(), wall: wallClock() }
+}
+
+function elapsedSince({ monotonic, wall }: Moment): number {
+  return Math.max(monotonicNow() - monotonic, wallClock() - wall)
+}
+
+function describeHolder(directory: string, holder: LockFile | 'unreadable', isRunning: boolean): DirectoryHolder {
+  if (holder === 'unreadable') return { directory, process: 'another process', isRunning }
+  const { busy, client, host, pid, store } = holder
+  return { directory, process: `process ${pid} on ${host}`, store, busy, client, isRunning }
 }
 
 /** When a file was last written, in milliseconds since 1970. */
@@ -333,7 +399,7 @@ function ownLockFile(store: string): LockFile {
 }
 
 /** Whether the lock holder is running. Undefined if this process cannot tell. */
-function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | undefined {
+function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | 'silent' | undefined {
   // A power cut or a full disk can leave an empty file.
   if (owner === 'unreadable' || owner.host !== hostname() || owner.system !== systemId()) return undefined
 
@@ -353,6 +419,8 @@ function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | und
   // Without a start time, pid reuse cannot be ruled out.
   if (started === undefined || now === undefined) return undefined
   if (now !== started) return 'ended'
+  // A killed process stays listed until its parent reaps it. One of its other threads may still be finishing a write.
+  if (hasThreadExited(pid, pid)) return 'silent'
   // Node.js waits for a worker's pending file operations before its thread exits, so no late write can follow.
   return typeof thread === 'number' && hasThreadExited(pid, thread) ? 'ended' : 'running'
 }

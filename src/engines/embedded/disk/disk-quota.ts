@@ -1,6 +1,6 @@
 import type { EngineContext } from '../../../store/engine/engine.ts'
 import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
-import type { Replica } from '../replication/replica/replica.ts'
+import type { VoterReplica } from '../replication/raft/voter-replica.ts'
 import { formatMiB } from './disk-space.ts'
 
 const [DISK_LOW, DISK_FULL] = ['store-disk-low', 'store-disk-full'] as const
@@ -8,27 +8,24 @@ const [DISK_LOW, DISK_FULL] = ['store-disk-low', 'store-disk-full'] as const
 const WARNING_SHARE = 0.75
 const FULL_SHARE = 0.95
 const HYSTERESIS = 0.05
-/** The limit of a node without a directory. */
-const NO_DISK = -2
 
 /**
  * Works out how much data a store may hold, from the limits that its nodes announce for their volumes. The result is
  * `Replica.quota`.
  *
  * Unlike memory (see `Capacity`), the smallest disk does not set the limit, because a node survives a full disk and the
- * store continues without its copy. One node with room is enough, or a majority of the `members`. A node without a
- * directory cannot stand in for a disk, unless it is a member.
+ * store continues without its copy. A quorum with room is enough. A voter in memory announces no limit.
  */
 export class DiskQuota {
   readonly #context: EngineContext
-  readonly #replica: Replica
+  readonly #replica: VoterReplica
   readonly #send: (peer: string, notice: Uint8Array) => void
   /** The announced limits in bytes, including this node's. */
   readonly #limits = new Map<string, number>()
   #hasWarned = false
 
   /** @param send sends a peer this node's limit, as decimal text */
-  constructor(context: EngineContext, replica: Replica, send: (peer: string, notice: Uint8Array) => void) {
+  constructor(context: EngineContext, replica: VoterReplica, send: (peer: string, notice: Uint8Array) => void) {
     this.#context = context
     this.#replica = replica
     this.#send = send
@@ -59,34 +56,25 @@ export class DiskQuota {
 
   noticeReceived(peer: string, notice: Uint8Array): void {
     const limit = Number(Buffer.from(notice.subarray(0, 32)).toString())
-    if (limit >= NO_DISK) this.#limits.set(peer, limit)
-    // A store that is only in memory sends no notices until it meets a node with a disk.
-    const { host, options } = this.#context
-    if (!this.#replica.options.durable && options.members === undefined && !this.#limits.has(host.name)) {
-      this.#limits.set(host.name, NO_DISK)
-      for (const node of this.#replica.nodes) this.announceTo(node)
-    }
+    if (limit >= DISK_FAULT_QUOTA) this.#limits.set(peer, limit)
     this.update()
   }
 
   /** Call it regularly, because peers come and go. */
   update(): void {
     const replica = this.#replica
-    const { host, name, options } = this.#context
-    const { loader, members } = options
+    const { host, name } = this.#context
+    const members = [...replica.voters.names]
     for (const node of this.#limits.keys()) if (!replica.isConnected(node)) this.#limits.delete(node)
 
     const limitOf = (node = ''): number => this.#limits.get(node) ?? Number.POSITIVE_INFINITY
-    const withDisk = [host.name, ...replica.nodes].filter((node) => limitOf(node) !== NO_DISK)
-    const listed = withDisk.filter((node) => (members ?? loader)?.includes(node))
-    const nodes = listed.length > 0 ? listed : withDisk
-    const node = nodes.sort((a, b) => limitOf(b) - limitOf(a))[Math.floor((members?.length ?? 0) / 2)]
-    const bytes = limitOf(node)
+    const bytes = replica.voters.isQuorum(() => true) ? replica.voters.quorumValue(limitOf) : Number.POSITIVE_INFINITY
+    const node = members.find((name) => limitOf(name) === bytes) ?? host.name
     const reason =
       bytes <= 0
         ? `store ${name} cannot store values, because the disk of ${node} is full or has failed`
         : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of its data, after other stores and files. ${this.#remedy}`
-    replica.quota = { bytes, reason, failedMember: members?.find((member) => limitOf(member) === DISK_FAULT_QUOTA) }
+    replica.quota = { bytes, reason, failedMember: members.find((member) => limitOf(member) === DISK_FAULT_QUOTA) }
   }
 
   close(): void {

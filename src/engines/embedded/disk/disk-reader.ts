@@ -14,7 +14,7 @@ import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, re
 
 export interface DiskReadOptions {
   readonly reader: ValueReader
-  /** Every entry in the log is final, as in a store without members. Otherwise only the marked ones are. */
+  /** The entries that 1.x wrote are final, as in a store without members. Otherwise only the marked ones are. */
   readonly isLogCommitted?: boolean | undefined
   /** Another table in memory. Identical entries are shared with it. */
   readonly shareWith?: ReadonlyMap<string, StoredEntry> | undefined
@@ -33,7 +33,7 @@ export interface DirectoryContents {
 }
 
 /** The metadata of a directory that has no `meta` record. */
-export const noMeta: ReplicaMeta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
+export const noMeta: ReplicaMeta = { currentTerm: noTerm, recovered: false }
 
 /** How much of the end of the log stays unapplied, so that a follower that is slightly behind needs no snapshot. */
 const KEPT_ENTRIES = 4096
@@ -85,14 +85,15 @@ export function* readDirectory(directory: string, options: DiskReadOptions): Ste
   for (const logNumber of logs) {
     const path = join(directory, `${logNumber}.log`)
     gaps.startLog(logNumber)
+    replay.startLog()
     // A table's log may repeat entries, but has a `position` record before them.
-    let mustContinue = options.isLogCommitted === true
+    let mustContinue = replay.isLogCommitted
     const reading = readRecords(path, options.reader, (record, offset) => {
       const start = record.kind === 'entries' ? record.entries[0]?.version.sequence : undefined
       if (mustContinue && start !== undefined && start <= replay.lastIndex) overridingLog ??= logNumber
-      mustContinue &&= record.kind === 'meta'
+      mustContinue &&= record.kind === 'meta' && record.copy === undefined
       gaps.add(record, offset, replay.lastIndex)
-      replay.add(record)
+      replay.add(record, offset)
     })
     const found = yield* withRoots([replay], reading)
     logBytes += found?.offset ?? statSync(path).size
@@ -134,11 +135,14 @@ function* readTable(path: string, { reader, shareWith }: DiskReadOptions): Steps
   const entries = new TableEntries()
   let lastIncluded: Version | undefined
   let end: Extract<RecordContent, { kind: 'end' }> | undefined
+  let header: TableState['header']
   let count = 0
 
   const reading = readRecords(path, reader, (record) => {
     if (record.kind === 'position') lastIncluded = record.lastIncluded
     if (record.kind === 'end') end = record
+    if (record.kind === 'header')
+      header = { configuration: record.configuration, lastPersistent: record.lastPersistent }
     if (record.kind !== 'values') return
 
     count += record.values.length
@@ -152,7 +156,7 @@ function* readTable(path: string, { reader, shareWith }: DiskReadOptions): Steps
   const invalid = yield* withRoots([entries], reading)
   if (invalid !== undefined) throw new DamagedError(`${path} is damaged at byte ${invalid.offset}: ${invalid.reason}`)
   if (lastIncluded === undefined || end?.size !== count) throw new DamagedError(`${path} is incomplete`)
-  return { lastIncluded, entries, vector: end.vector, sessions: end.sessions }
+  return { lastIncluded, entries, vector: end.vector, sessions: end.sessions, header }
 }
 
 /**
@@ -160,9 +164,12 @@ function* readTable(path: string, { reader, shareWith }: DiskReadOptions): Steps
  * while they are read, and only the end of the log stays in memory.
  */
 class LogReplay {
+  /** See {@link DiskReadOptions.isLogCommitted}. It ends with the first record of a copy. */
+  isLogCommitted: boolean
   readonly #table: Table
   readonly #unapplied = new Log()
-  readonly #isLogCommitted: boolean
+  /** The current log continues a table that was never completed, and that the earlier files cannot stand in for. */
+  #isOrphaned = false
   #hasTable: boolean
   #meta: ReplicaMeta | undefined
   /** The last commit mark. It can precede the entry that it names. */
@@ -172,7 +179,7 @@ class LogReplay {
   constructor(state: TableState | undefined, { reader, isLogCommitted = false }: DiskReadOptions) {
     this.#table = Table.detached(reader, state)
     this.#unapplied.reset(this.#table.lastApplied)
-    this.#isLogCommitted = isLogCommitted
+    this.isLogCommitted = isLogCommitted
     this.#hasTable = state !== undefined
   }
 
@@ -180,12 +187,22 @@ class LogReplay {
     return this.#unapplied.last.sequence
   }
 
-  add(record: RecordContent): void {
+  startLog(): void {
+    this.#isOrphaned = false
+  }
+
+  add(record: RecordContent, offset: number): void {
     if (record.kind === 'meta') {
       const { kind, ...meta } = record
       this.#meta = meta
-    } else if (record.kind === 'position') this.#commitMark = record.lastIncluded
-    else if (record.kind === 'entries') this.#append(record.entries)
+      this.isLogCommitted &&= meta.copy === undefined
+    } else if (record.kind === 'position') {
+      const mark = record.lastIncluded
+      this.#commitMark = mark
+      // The indexes of another history may fit by chance.
+      if (offset === 0)
+        this.#isOrphaned = !mark.equals(this.#unapplied.at(mark.sequence)) && !this.#table.vector.covers(mark)
+    } else if (record.kind === 'entries' && !this.#isOrphaned) this.#append(record.entries)
 
     this.#applyCommitted()
   }
@@ -194,7 +211,7 @@ class LogReplay {
     const state = this.#hasTable ? this.#table.state() : undefined
     const entries = this.#unapplied.after(this.#unapplied.base.sequence, Number.POSITIVE_INFINITY)
     if (this.#meta === undefined && state === undefined && entries.length === 0) return undefined
-    const hasCommitted = !this.#isLogCommitted && this.#commitIndex > this.#unapplied.base.sequence
+    const hasCommitted = !this.isLogCommitted && this.#commitIndex > this.#unapplied.base.sequence
     return { meta: this.#meta ?? noMeta, state, entries, ...(hasCommitted && { commitIndex: this.#commitIndex }) }
   }
 
@@ -212,7 +229,7 @@ class LogReplay {
   #applyCommitted(): void {
     const log = this.#unapplied
     const mark = this.#commitMark
-    if (this.#isLogCommitted) this.#commitIndex = log.last.sequence
+    if (this.isLogCommitted) this.#commitIndex = log.last.sequence
     else if (mark?.equals(log.at(mark.sequence))) this.#commitIndex = Math.max(this.#commitIndex, mark.sequence)
 
     for (let index = log.base.sequence + 1; index <= this.#commitIndex; index++) {

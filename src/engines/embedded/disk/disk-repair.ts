@@ -42,7 +42,8 @@ const COPY_CHUNK_BYTES = 1024 * 1024
  *
  * With `sync`, an incomplete record at the very end is a write that a crash interrupted before it was acknowledged.
  * Anything else may have been acknowledged. Then the original files are kept, and the log ends with a `meta` record
- * that makes a member recover before it votes again.
+ * that gives up the copy's votes. An incomplete record at the very end never costs the votes, because `sync: false`
+ * accepts that loss.
  */
 export function* repairLog(directory: string, contents: DirectoryContents, sync: boolean): Steps<Repaired> {
   const { saved, invalid, gap } = contents
@@ -63,7 +64,11 @@ export function* repairLog(directory: string, contents: DirectoryContents, sync:
   }
 
   const copies = statSync(path).size === 0 ? [] : yield* copyAside(path, isTornEnd)
-  const meta = { ...(saved?.meta ?? noMeta), incarnation: 0, recovered: false }
+  const { copy, currentTerm } = saved?.meta ?? noMeta
+  const meta =
+    copy === undefined
+      ? { currentTerm, recovered: false }
+      : { currentTerm, copy: isTornEnd ? copy : { ...copy, ids: [] } }
   const file = openSync(path, 'r+')
   try {
     // If the repair is interrupted, the next start must not mistake what is left for a harmless incomplete write.
@@ -85,7 +90,7 @@ export function* repairLog(directory: string, contents: DirectoryContents, sync:
     copies.length === 0 ? '' : `, and the remaining ${droppedBytes} bytes were dropped. ${describeCopies(copies)}`
   const message = `${describeLogDamage(directory, contents)}. ${kept}${dropped}`
   return {
-    saved: { meta, state: saved?.state, entries: saved?.entries ?? [] },
+    saved: { state: undefined, entries: [], ...saved, meta },
     damage: { message, droppedBytes, isDataLoss: true, copies },
   }
 }
@@ -108,7 +113,7 @@ export function describeLogDamage(directory: string, { gap, invalid }: Directory
   return `${join(directory, `${invalid.logNumber}.log`)} is damaged at byte ${invalid.offset}: ${invalid.reason}`
 }
 
-/** Sets all files aside. A part of a table is useless, because a merge would treat its missing keys as deleted. */
+/** Sets all files aside. A part of a table is useless, because its missing keys would look deleted. */
 export function discardFiles(directory: string, error: DamagedError): Repaired {
   // Logs go first: without their table, they would look like a complete store.
   const paths = [...listFiles(directory, 'log'), ...listFiles(directory, 'table')]

@@ -5,7 +5,8 @@ import { storedSize } from '../replication/log/growth.ts'
 import { isOpenTerm, type LogEntry } from '../replication/log/log.ts'
 import type { DiskFault } from '../replication/replica/persistence.ts'
 import type { Replica } from '../replication/replica/replica.ts'
-import type { Directories, OpenDirectory } from './directories.ts'
+import type { CopyDirectories, OpenDirectory } from './copy-directories.ts'
+import type { DirectoryLock } from './directory-lock.ts'
 import type { Save } from './disk.ts'
 import { dataLimit, isTight, noSpaceError, planWrite, type Space, type Workload } from './disk-space.ts'
 import { STALL_SECONDS } from './stall-detector.ts'
@@ -28,6 +29,8 @@ export interface DiskObserver {
   saved(id: number): void
   /** No pending save will be confirmed, and new ones are dropped until {@link DiskObserver.retry} is called. */
   failed(fault: DiskFault, cause: unknown): void
+  /** Called once when the lock is gone, before anything is saved in another directory. */
+  lockLost(): void
   /** Called when it is time to retry by saving the full state, or only the missing entries. */
   retry(isFull: boolean): void
   /** Called when {@link DiskWriter.space} is up to date. */
@@ -47,11 +50,11 @@ export interface DiskObserver {
  * It is just never acknowledged.
  *
  * Another process may take over the directory while this process is suspended, so a save is acknowledged only if the
- * lock is still held afterward. If the lock is lost, this process moves to another directory. A member cannot move,
- * because the other process now has its voting state.
+ * lock is still held afterward. If the lock is lost, this process moves to an empty directory, and becomes a new
+ * copy there, because the other process now has its votes.
  */
 export class DiskWriter {
-  readonly #directories: Directories
+  readonly #directories: Pick<CopyDirectories, 'openEmpty'>
   #opened: Pick<OpenDirectory, 'lock' | 'disk'>
   readonly #replica: Replica
   readonly #clock: Clock
@@ -67,6 +70,8 @@ export class DiskWriter {
   /** How long the current batch has taken. Undefined if there is none, or if it has a table, which can take any time. */
   #batchTicks: number | undefined
   #isMeasureDue = false
+  /** The lock that another process has taken over, once that is known. */
+  #lostLock: DirectoryLock | undefined
   /**
    * The highest capacity that was measured in each of the last two ticks. Another store's compaction takes space only
    * briefly, and must not lower the limit.
@@ -78,7 +83,7 @@ export class DiskWriter {
   #abandon: (() => void) | undefined
 
   constructor(
-    directories: Directories,
+    directories: Pick<CopyDirectories, 'openEmpty'>,
     { lock, disk }: Pick<OpenDirectory, 'lock' | 'disk'>,
     replica: Replica,
     clock: Clock,
@@ -139,34 +144,43 @@ export class DiskWriter {
     return [...openWriters].filter((other) => other !== this && other.#opened.disk.device === device)
   }
 
-  /** Marks the directory as about to be freed. */
-  announceClose(): void {
-    void this.#opened.lock.setBusy(true)
+  /**
+   * Gives up the directory if another process has taken it over. A network file system can block, so it is asked only
+   * if the lock may have expired.
+   */
+  checkLock(): void {
+    const { disk, lock } = this.#opened
+    if (lock === this.#lostLock || this.#abandon !== undefined || !(disk.isLocal || lock.isOverdue)) return
+    try {
+      if (!lock.isHeldSync()) throw this.#loseLock()
+    } catch (error) {
+      if (lock === this.#lostLock || this.#retryAt === undefined) this.#fail('failed', error)
+    }
   }
 
   /**
    * Resolves once pending saves have been written or have failed, and the directory is unlocked. On a stalled disk, it
    * resolves without waiting for that.
    *
-   * @param retries whether to try a failed disk once more
    * @returns whether everything was written
    */
-  async close(retries: boolean): Promise<boolean> {
+  async close(): Promise<boolean> {
     openWriters.delete(this)
     const abandoned = deferred()
     this.#abandon = abandoned.resolve
-    this.announceClose()
-    await Promise.race([this.#release(retries), abandoned.promise])
+    // Processes that start from now on wait for this directory.
+    void this.#opened.lock.setBusy(true)
+    await Promise.race([this.#release(), abandoned.promise])
     this.#timer.cancel()
     return this.#retryAt === undefined
   }
 
-  async #release(retries: boolean): Promise<void> {
+  async #release(): Promise<void> {
     // A finishing write can start another.
     while (this.#task !== undefined) await this.#task
-    const hasData = !this.#replica.outdated.isReleased
+    const hasData = !this.#replica.persistence.isStopped
     if (hasData) await this.#run(this.#checkFiles())
-    if (hasData && (this.hasLostFile || (retries && this.#retryAt !== undefined))) {
+    if (hasData && this.hasLostFile) {
       this.#retryAt = undefined
       this.add({ id: 0, ...this.#replica.checkpoint() })
       await this.#run(this.#write())
@@ -189,8 +203,9 @@ export class DiskWriter {
     }
     if (this.#batchTicks !== undefined && ++this.#batchTicks > SLOW_SECONDS) this.#observer.slow()
 
-    // A released table exists only in the directory, so the files must not be replaced: see `OutdatedTable`.
-    if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
+    if (this.#abandon !== undefined) return
+    // The files of a copy that has stopped saving must stay as they are.
+    if (this.#replica.persistence.isStopped && this.#retryAt === undefined) return
     this.#isMeasureDue = true
     if (this.#capacityPeaks.current > 0 && !this.#neighbors.some((other) => other.#opened.disk.isCompacting)) {
       this.#capacityPeaks = { previous: this.#capacityPeaks.current, current: 0 }
@@ -218,13 +233,14 @@ export class DiskWriter {
       if (this.#isMeasureDue && (await this.#checkFiles())) await this.#markCommitted()
       this.#isMeasureDue = false
       await disk.measure()
-      if (this.#retryAt !== undefined || this.#replica.outdated.isReleased) return
+      if (this.#retryAt !== undefined) return
       this.#observer.measured()
       load = this.#workload()
       if (load.hasTable) this.#batchTicks = undefined
     }
 
-    const plan = planWrite(load)
+    // Saves that precede a stop are still written, but the table may belong to another history by now.
+    const plan = this.#replica.persistence.isStopped ? 'append' : planWrite(load)
     if (plan === 'refuse') throw noSpaceError(load)
     const compacts = plan === 'compact' && !disk.isCompacting && this.#abandon === undefined
     // The checkpoint is taken together with the batch, so it includes these saves and precedes all later ones.
@@ -236,8 +252,8 @@ export class DiskWriter {
     }
 
     try {
-      // A new table would override the files of a process that has taken over.
-      if (checkpoint !== undefined || load.hasTable) await this.#checkLock()
+      // A new table or `copy` file would override the files of a process that has taken over.
+      if (checkpoint !== undefined || load.hasTable || saves.some(({ meta }) => meta)) await this.#checkLock()
       else if (id === undefined) return
       await disk.write(checkpoint === undefined || compacts ? saves : [checkpoint], this.#replica.table.lastApplied)
       await this.#checkLock()
@@ -261,16 +277,16 @@ export class DiskWriter {
   async #checkFiles(): Promise<boolean> {
     const { disk } = this.#opened
     if (disk.lostFile !== undefined) return false
-    await disk.checkFiles()
+    await disk.checkFiles(() => this.#checkLock())
     if (disk.lostFile === undefined) return true
 
     this.#observer.lost(disk.lostFile)
     return false
   }
 
-  /** Lets a member that restarts without a majority serve what it had applied. Without members, every entry is final. */
+  /** Lets a copy that restarts without a quorum serve what it had applied. */
   async #markCommitted(): Promise<void> {
-    if (this.#retryAt !== undefined) return
+    if (this.#retryAt !== undefined || this.#replica.persistence.isStopped) return
     const { log, persistence, table } = this.#replica
     const version = log.at(Math.min(table.lastApplied.sequence, persistence.savedIndex))
     if (version?.sequence && !isOpenTerm(version)) await this.#opened.disk.markCommitted(version)
@@ -296,8 +312,17 @@ export class DiskWriter {
   async #checkLock(): Promise<void> {
     const { disk, lock } = this.#opened
     if (disk.isLocal ? lock.isHeldSync() : await disk.stalls.watch(lock.isHeld())) return
+    throw this.#loseLock()
+  }
+
+  #loseLock(): StoreError {
+    const { lock } = this.#opened
+    if (lock !== this.#lostLock) {
+      this.#lostLock = lock
+      this.#observer.lockLost()
+    }
     const why = 'another process has taken over the directory while this one was suspended, or has deleted its lock'
-    throw new StoreError('ERR_STORE_LOCKED', this.#directories.canChange ? why : `${why}: restart this process`)
+    return new StoreError('ERR_STORE_LOCKED', why)
   }
 
   #fail(fault: DiskFault, cause: unknown): void {
@@ -312,19 +337,20 @@ export class DiskWriter {
   /** Cleans up after a fault, and retries when that is due. */
   async #recover(): Promise<void> {
     const { disk, lock } = this.#opened
-    if (this.#directories.canChange && !(await disk.stalls.watch(lock.isHeld()))) {
+    if (lock === this.#lostLock || !(await disk.stalls.watch(lock.isHeld()))) {
+      this.#loseLock()
       await disk.close()
-      this.#opened = this.#directories.openEmpty()
-      void this.#opened.lock.setBusy(false)
+      const { lock: newLock, disk: newDisk } = this.#directories.openEmpty()
+      this.#opened = { lock: newLock, disk: newDisk }
+      void newLock.setBusy(false)
       lock.release()
     } else {
-      await this.#checkLock()
       await disk.cleanUp()
       await this.#checkFiles()
       if (this.#clock.now() < (this.#retryAt as number)) return
       await disk.measure()
     }
-    if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
+    if (this.#abandon !== undefined) return
 
     const load = this.#workload()
     const isFull = disk !== this.#opened.disk || planWrite({ ...load, hasTable: true }) !== 'refuse'

@@ -6,9 +6,17 @@ import type { ReplicaMeta } from '../replication/log/actions.ts'
 import { type LogEntry, sizeOf } from '../replication/log/log.ts'
 import type { Snapshot } from '../replication/log/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
+import { CopyFile } from './copy-file.ts'
 import { withMergeOrigins, withOrigin } from './disk-origins.ts'
-import { currentFileNames, type DiskReadOptions, fileNumbers, readDirectory } from './disk-reader.ts'
+import {
+  currentFileNames,
+  type DirectoryContents,
+  type DiskReadOptions,
+  fileNumbers,
+  readDirectory,
+} from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
+import { ignoring, syncDirectory, truncateFile, writeAll } from './durable-files.ts'
 import { DamagedError, frameRecord, type RecordContent } from './records.ts'
 import { StallDetector } from './stall-detector.ts'
 
@@ -17,6 +25,7 @@ export interface Save {
   readonly meta: ReplicaMeta | undefined
   readonly state: Snapshot | undefined
   readonly entries: readonly LogEntry[]
+  readonly commits?: boolean
 }
 
 const MAX_RECORD_VALUES = 2048
@@ -52,6 +61,7 @@ const ignoreDescriptorLimit = ignoring('EMFILE', 'ENFILE')
 export class Disk {
   /** Watches every asynchronous operation. */
   readonly stalls = new StallDetector()
+  readonly copy: CopyFile
   /** Identifies the volume. */
   readonly device: number
   /** The kernel has an open file's attributes in memory, so `fstat` returns at once even if the disk is stalled. */
@@ -86,13 +96,23 @@ export class Disk {
 
   private constructor(directory: string, sync: boolean, number: number) {
     this.device = statSync(directory).dev
+    this.copy = new CopyFile(directory)
     this.#directory = directory
     this.#sync = sync
     this.#number = number
   }
 
-  /** Opens and reads a directory, and repairs damaged files. `saved` is undefined if it has no usable data. */
-  static *open(directory: string, sync: boolean, options: DiskReadOptions): Steps<Repaired & { readonly disk: Disk }> {
+  /**
+   * Opens and reads a directory, and repairs damaged files. `saved` is undefined if it has no usable data.
+   *
+   * @param known the directory's contents, if they have been read since it was locked
+   */
+  static *open(
+    directory: string,
+    sync: boolean,
+    options: DiskReadOptions,
+    known?: DirectoryContents,
+  ): Steps<Repaired & { readonly disk: Disk }> {
     mkdirSync(directory, { recursive: true })
     let highest = 0
     for (const name of readdirSync(directory)) {
@@ -103,7 +123,7 @@ export class Disk {
 
     const disk = new Disk(directory, sync, highest)
     try {
-      const contents = yield* readDirectory(directory, options)
+      const contents = known ?? (yield* readDirectory(directory, options))
       disk.#tableBytes = contents.tableBytes
       disk.#inheritedLogBytes = contents.logBytes
       disk.#measureSync()
@@ -179,12 +199,16 @@ export class Disk {
   }
 
   /** Looks for a {@link lostFile}. Log cleanup jobs match `*.log`, and writing to a deleted file raises no error. */
-  async checkFiles(): Promise<void> {
+  async checkFiles(checkLock: () => Promise<void>): Promise<void> {
     await this.#compacting
     const names = await this.stalls.watch(readdir(this.#directory)).catch(ignoreDescriptorLimit)
     if (names === undefined) return
     // A process that has taken over has copied the data to its own table. The next write notices the lost lock.
     if (names.some((name) => name.endsWith('.table') && Number.parseInt(name, 10) > this.#number)) return
+    if (this.copy.isOutdated(names)) {
+      await checkLock()
+      await this.stalls.watch(this.copy.rewrite()).catch(ignoreDescriptorLimit)
+    }
     this.lostFile ??= [...this.#files].find((name) => !names.includes(name))
     if (this.lostFile !== undefined || this.#log === undefined) return
 
@@ -205,7 +229,10 @@ export class Disk {
    */
   async write(saves: readonly Save[], committed?: Version): Promise<void> {
     let records: Buffer[] = []
-    for (const { meta, state, entries } of saves) {
+    let lastMeta: ReplicaMeta | undefined
+    for (const { commits, meta, state, entries } of saves) {
+      lastMeta = meta ?? lastMeta
+      if (meta !== undefined) await this.stalls.watch(this.copy.beforeSave(meta, this.#log === undefined && this.#sync))
       if (state !== undefined) {
         await this.#append(records)
         records = []
@@ -220,6 +247,8 @@ export class Disk {
       const resumes = this.#log === undefined && this.usedBytes > 0 && meta !== undefined && entries.length > 0
       if (resumes && committed !== undefined) records.push(commitMark(committed))
       records.push(...entryRecords(entries))
+      // Without the mark, a restart could not tell these entries from ones that a leader may replace.
+      if (commits && entries.length > 0) records.push(commitMark((entries.at(-1) as LogEntry).version))
       if (state === undefined) continue
 
       // Write these records before the table. Completing the table deletes the older logs, which hold the term and the
@@ -236,6 +265,9 @@ export class Disk {
       this.#bytesSinceCommitMark = 0
     }
     await this.#append(records)
+    this.#marked =
+      saves.findLast(({ commits, entries }) => commits && entries.length > 0)?.entries.at(-1)?.version ?? this.#marked
+    if (lastMeta !== undefined) await this.stalls.watch(this.copy.afterSave(lastMeta))
   }
 
   /** Records that the log is committed up to an entry that it has, unless that is recorded already. */
@@ -255,6 +287,7 @@ export class Disk {
   ): Promise<void> {
     const { meta, state, entries } = checkpoint
     try {
+      await this.stalls.watch(this.copy.beforeSave(meta, false))
       await this.#startLog()
       const head = [frameRecord({ kind: 'meta', ...meta }), commitMark(state.lastIncluded)]
       await this.#append([...head, ...entryRecords(entries)], true)
@@ -369,7 +402,7 @@ export class Disk {
       if (content.kind === 'end' || written - flushed >= this.stalls.stepBytes) flushed = written
       return this.#writeInSteps(file, bytes, flushed === written)
     }
-    const { lastIncluded, vector, sessions } = state
+    const { header, lastIncluded, vector, sessions } = state
     await write({ kind: 'position', lastIncluded })
 
     let size = 0
@@ -379,6 +412,7 @@ export class Disk {
       await write({ kind: 'values', values })
     }
 
+    if (header !== undefined) await write({ kind: 'header', ...header })
     await write({ kind: 'end', size, vector, sessions })
     return written
   }
@@ -410,40 +444,4 @@ function entryRecords(entries: readonly LogEntry[]): Buffer[] {
     records.push(frameRecord({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
   }
   return records
-}
-
-async function writeAll(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
-  for (let at = 0; at < bytes.length; ) at += (await file.write(bytes, at)).bytesWritten
-  if (flushes) await file.datasync()
-}
-
-async function truncateFile(path: string, length: number): Promise<void> {
-  const file = await open(path, 'r+')
-  try {
-    await file.truncate(length)
-    await file.sync()
-  } finally {
-    await file.close()
-  }
-}
-
-function ignoring(...codes: string[]): (error: NodeJS.ErrnoException) => undefined {
-  return (error) => {
-    if (!codes.includes(error.code ?? '')) throw error
-  }
-}
-
-/** Makes new file names survive a crash. Windows cannot do this, and does not need it. */
-async function syncDirectory(directory: string): Promise<void> {
-  try {
-    const handle = await open(directory, 'r')
-    try {
-      await handle.sync()
-    } finally {
-      await handle.close()
-    }
-  } catch (error) {
-    // Some network file systems cannot do it either.
-    if (process.platform !== 'win32' && (error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
-  }
 }

@@ -1,7 +1,7 @@
 import { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { TermProgress, Version } from '../../../store/engine/version.ts'
 import { bytes, type Format, flag, type Kinds, PackError, union, version } from '../packer.ts'
-import type { ReplicaMeta } from '../replication/log/actions.ts'
+import type { Configuration, TableHeader, VoterInfo } from '../replication/log/configuration.ts'
 import type {
   Discarded,
   Increment,
@@ -48,7 +48,30 @@ const session: Format<SessionState> = (io, { client, floor, outcomes }) => ({
 
 export const sessions: Format<readonly SessionState[]> = (io, all) => io.list(all, session)
 
-export const incarnations: Format<ReplicaMeta['incarnations']> = (io, all) =>
+export const name: Format<string> = (io, value) => io.name(value)
+
+const voter: Format<VoterInfo> = (io, given) => ({
+  name: io.name(given.name),
+  copy: io.name(given.copy),
+  client: io.name(given.client),
+  incarnation: io.integer(given.incarnation),
+  machine: io.name(given.machine),
+  isDurable: io.flag(given.isDurable),
+})
+
+const configuration: Format<Configuration> = (io, given) => {
+  const sets = io.list(given.sets, (io, set) => io.list(set, voter))
+  if (sets.length === 0 || sets.length > 2) throw new PackError('a configuration has neither one nor two sets')
+  if (sets.some((set) => set.length === 0)) throw new PackError('a set of voters is empty')
+  return { sets, isFixed: io.flag(given.isFixed) }
+}
+
+export const header: Format<TableHeader> = (io, given) => ({
+  configuration: io.part(given.configuration, configuration),
+  lastPersistent: io.version(given.lastPersistent),
+})
+
+export const incarnations: Format<readonly (readonly [voter: string, incarnation: number])[]> = (io, all) =>
   io.list(all, (io, given) => [io.name(given[0]), io.integer(given[1])])
 
 // Kinds of expected versions
@@ -88,7 +111,9 @@ const discarded: Format<Discarded> = (io, { key, version, bytes }) => {
   return { ...rest, bytes: origin === undefined ? value : undefined }
 }
 
-const operations: Kinds<Operation> = {
+type Configure = Extract<Operation, { readonly kind: 'configure' }>
+
+const operations: Kinds<Exclude<Operation, Configure>> = {
   none: () => ({ kind: 'none' }),
   write: (io, { writes }) => ({ kind: 'write', writes: io.list(writes, write) }),
   expire: (io, { expired }) => ({ kind: 'expire', expired: io.list(expired, keyVersion) }),
@@ -101,7 +126,20 @@ const operations: Kinds<Operation> = {
   }),
 }
 
-const operation = union<Operation>('operation', operations)
+/** A write with `isComputed` has a tag of its own. */
+const tagged = union<Operation | { readonly kind: 'computed'; readonly writes: readonly Write[] }>('operation', {
+  ...operations,
+  configure: (io, given) => ({ kind: 'configure', configuration: io.part(given.configuration, configuration) }),
+  computed: (io, { writes }) => ({ kind: 'computed', writes: io.list(writes, write) }),
+})
+
+const operation: Format<Operation> = (io, given) => {
+  const found = tagged(
+    io,
+    given.kind === 'write' && given.isComputed ? { kind: 'computed', writes: given.writes } : given,
+  )
+  return found.kind === 'computed' ? { kind: 'write', writes: found.writes, isComputed: true } : found
+}
 
 export const entry: Format<LogEntry> = (io, given) => ({
   version: io.version(given.version),
@@ -113,7 +151,7 @@ export const entry: Format<LogEntry> = (io, given) => ({
 })
 
 /** The operation of a request. */
-export const requested = union<Operation | Increment>('operation', {
+export const requested = union<Exclude<Operation, Configure> | Increment>('operation', {
   ...operations,
   increment(io, { key, by, ttl, stale }) {
     const increment = { key: io.key(key), by: io.float(by), ttl: io.optional(ttl), stale: io.integer(stale) }

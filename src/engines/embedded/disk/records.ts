@@ -3,15 +3,17 @@ import { crc32 } from 'node:zlib'
 import type { StoredEntry, ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { type Format, PackError, Packer, Unpacker, union } from '../packer.ts'
-import type { ReplicaMeta } from '../replication/log/actions.ts'
+import type { ReplicaMeta, SavedCopy } from '../replication/log/actions.ts'
+import type { TableHeader } from '../replication/log/configuration.ts'
 import type { LogEntry } from '../replication/log/log.ts'
 import type { TableState } from '../replication/log/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
-import { entry, incarnations, sessions, stored, vector } from './log-format.ts'
+import { entry, header, incarnations, name, sessions, stored, vector } from './log-format.ts'
 
-/** The payload of a {@link frameRecord | record}. A table file has a `position`, any number of `values`, and an `end`. */
+/** The payload of a {@link frameRecord | record}. A table file has a `position`, any number of `values`, a `header` and an `end`. */
 export type RecordContent =
   | ({ readonly kind: 'meta' } & ReplicaMeta)
+  | ({ readonly kind: 'header' } & TableHeader)
   | { readonly kind: 'entries'; readonly entries: readonly LogEntry[] }
   | { readonly kind: 'position'; readonly lastIncluded: Version }
   | { readonly kind: 'values'; readonly values: readonly StoredEntry[] }
@@ -20,16 +22,26 @@ export type RecordContent =
 /** Unlike a term in a message, a saved term has no index. */
 const savedTerm: Format<RaftTerm> = (io, { epoch, loader }) => ({ epoch: io.epoch(epoch), loader: io.name(loader) })
 
-export const content = union<RecordContent>(
+const savedCopy: Format<SavedCopy> = (io, given) => ({
+  storeId: io.maybe(given.storeId, name),
+  replaces: io.list(given.replaces, name),
+  ids: io.list(given.ids, name),
+  client: io.name(given.client),
+})
+
+/** A `meta` record has a tag of its own if it has a copy, which those of 1.x lack. */
+const tagged = union<
+  RecordContent | { readonly kind: 'copy'; readonly currentTerm: RaftTerm; readonly copy: SavedCopy }
+>(
   'record',
   {
-    meta: (io, given) => ({
-      kind: 'meta',
-      currentTerm: io.part(given.currentTerm, savedTerm),
-      incarnation: io.integer(given.incarnation),
-      incarnations: incarnations(io, given.incarnations),
-      recovered: io.flag(given.recovered),
-    }),
+    meta(io, given) {
+      const currentTerm = io.part(given.currentTerm, savedTerm)
+      // The incarnations that 1.x kept for each member
+      io.integer(0)
+      incarnations(io, [])
+      return { kind: 'meta', currentTerm, recovered: io.flag(given.recovered === true) }
+    },
     entries: (io, { entries }) => ({ kind: 'entries', entries: io.list(entries, entry) }),
     position: (io, { lastIncluded }) => ({ kind: 'position', lastIncluded: io.version(lastIncluded) }),
     values: (io, { values }) => ({ kind: 'values', values: io.list(values, stored) }),
@@ -39,9 +51,24 @@ export const content = union<RecordContent>(
       vector: vector(io, given.vector),
       sessions: sessions(io, given.sessions),
     }),
+    copy: (io, given) => ({
+      kind: 'copy',
+      currentTerm: io.part(given.currentTerm, savedTerm),
+      copy: io.part(given.copy, savedCopy),
+    }),
+    header: (io, given) => ({ kind: 'header', ...header(io, given) }),
   },
   1,
 )
+
+export const content: Format<RecordContent> = (io, given) => {
+  const copy = given.kind === 'meta' ? given.copy : undefined
+  const found = tagged(
+    io,
+    given.kind === 'meta' && copy ? { kind: 'copy', currentTerm: given.currentTerm, copy } : given,
+  )
+  return found.kind === 'copy' ? { ...found, kind: 'meta' } : found
+}
 
 const HEADER_BYTES = 12
 const MAX_RECORD_BYTES = 1 << 30

@@ -1,32 +1,30 @@
 import type { Timer } from '../../../base/clock.ts'
 import { errorMessage } from '../../../base/errors.ts'
-import { requestCollection } from '../../../base/heap.ts'
-import { ConflictWarnings, type DiscardedWrite } from '../../../store/engine/conflict-warnings.ts'
+import { internalsOf } from '../../../node/internals.ts'
 import type { EngineContext } from '../../../store/engine/engine.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
-import { deadlines, type Obstacle } from '../lifecycle.ts'
-import type { Saved } from '../replication/log/actions.ts'
+import type { Obstacle } from '../lifecycle.ts'
 import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
-import { isImpaired } from '../replication/log/rank.ts'
-import { replaySaved } from '../replication/merge/merge-saved.ts'
-import { OpenReplica } from '../replication/open/open-replica.ts'
-import type { Replica } from '../replication/replica/replica.ts'
-import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
-import { Directories, type OpenDirectory } from './directories.ts'
+import type { Hello } from '../replication/log/messages.ts'
+import type { VoterReplica } from '../replication/raft/voter-replica.ts'
+import { runUpTo, SlicedTask } from '../sliced-task.ts'
+import { CookieGuard, explainOtherCookie } from './cookie-guard.ts'
+import { CopyDirectories, type OpenDirectory, type SplitDirectory } from './copy-directories.ts'
+import { describeSplit, splitRemedy } from './covering-copy.ts'
 import type { Save } from './disk.ts'
-import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 import { isNoSpace, noSpaceError } from './disk-space.ts'
 import { DiskWriter, SLOW_SECONDS } from './disk-writer.ts'
 import { explainDisabledApi } from './permission-model.ts'
-import { SoloWrites } from './solo-writes.ts'
+import { Siblings } from './siblings.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
 const OPEN_RETRY_MS = 250
 /** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
 const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
-/** How long to wait after a failed attempt to read the directory again. */
-const RELOAD_RETRY_MS = 5000
+
+/** A folder, or the reason why none can be used yet. */
+type Found = OpenDirectory | SplitDirectory | string
 
 /** Receives the events of a {@link Storage}. */
 interface StorageHost {
@@ -49,47 +47,84 @@ interface StorageHost {
 export class Storage {
   readonly #context: EngineContext
   readonly #path: string
-  readonly #replica: Replica
-  readonly #directories: Directories
+  readonly #replica: VoterReplica
+  readonly #directories: CopyDirectories
+  readonly #siblings: Siblings
+  /** Defined for a default directory. */
+  readonly #cookies: CookieGuard | undefined
+  /** The store that the directory had when it was refused for its cookie. */
+  #refusedStoreId: string | undefined
   readonly #host: StorageHost
   #writer: DiskWriter | undefined
   /** The code of the disk error that was last reported. Undefined while the disk works. */
   #reportedCode: string | undefined
-  #soloWrites: SoloWrites | undefined
+  /** The folders that were found to be split when the store opened. */
+  #splitPaths: readonly string[] | undefined
   #timer: Timer | undefined
-  /** When the replica started waiting for a directory that is being opened or closed. */
-  #waitingSince: number | undefined
-  /** When a freed directory was last read. */
-  #adoptedAt = Number.NEGATIVE_INFINITY
   /** Reads this process's directory. */
-  #loading: SlicedTask<OpenDirectory | string> | undefined
-  /** Reads the directories that other processes have freed. */
-  #adopting: SlicedTask<Saved | undefined> | undefined
-  /** Reads this process's directory again: see `OutdatedTable`. */
-  #reloading: SlicedTask<void> | undefined
-  #isCloseAnnounced = false
-  #hasCollectedTable = false
+  #loading: SlicedTask<Found> | undefined
 
-  constructor(context: EngineContext, path: string, replica: Replica, storageHost: StorageHost) {
+  constructor(context: EngineContext, path: string, replica: VoterReplica, storageHost: StorageHost) {
     const { host, name: store, options } = context
     const { members, sync } = options
-    const { reader } = replica.options
+    const { client, reader } = replica.options
     this.#context = context
     this.#replica = replica
     this.#path = path
     const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
-    const onDiscarded = (values: readonly DiscardedWrite[]): void => {
-      const warnings = new ConflictWarnings(store, context.logger, context.clock, host.conditions)
-      for (const value of values) warnings.add(value)
-      warnings.flush()
-    }
-    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage, onDiscarded })
     this.#host = storageHost
+
+    const isConfigured = host.cookieSource === 'option' || host.cookieSource === 'environment'
+    const cookies = options.defaultDirectory && new CookieGuard(() => internalsOf(host).cookie, isConfigured)
+    const hasMembers = members !== undefined
+    this.#cookies = cookies
+    this.#directories = new CopyDirectories({ path, sync, store, client, hasMembers, reader, cookies, onDamage })
+    this.#siblings = new Siblings(context, this.#directories, replica, {
+      directory: () => this.directory,
+      handle: (event) => storageHost.handle(event),
+    })
+  }
+
+  /** This process's folder. */
+  get directory(): string {
+    return this.#writer?.directory ?? this.#path
+  }
+
+  /** What the operator can do with this copy once it is split. */
+  get splitRemedy(): string {
+    return splitRemedy(this.#context.name, this.#path, this.#splitPaths ?? [this.directory])
+  }
+
+  /** See {@link Siblings.foundingObstacle}. */
+  get foundingObstacle(): StoreError | undefined {
+    return this.#siblings.foundingObstacle
+  }
+
+  /** See {@link DiskWriter.checkLock}. */
+  checkLock(): void {
+    this.#writer?.checkLock()
+  }
+
+  tick(now: number): void {
+    if (this.#writer === undefined) return
+    this.#checkCookie()
+    this.#siblings.tick(now)
+
+    const replica = this.#replica
+    if (replica.holdReason !== undefined)
+      replica.directoryProblem = { code: 'ERR_STORE_LOCKED', message: replica.holdReason }
+    else replica.directoryProblem = replica.isUnfounded && !replica.isSearching ? this.foundingObstacle : undefined
+  }
+
+  /** Called when this node has founded a store. */
+  founded(): void {
+    const { logger, name } = this.#context
+    logger.info({ store: name, directory: this.directory }, `store ${name} was founded in ${this.directory}`)
   }
 
   /** Whether a directory is being read in the background. */
   get isLoading(): boolean {
-    return (this.#loading ?? this.#adopting ?? this.#reloading) !== undefined
+    return this.#loading !== undefined
   }
 
   /**
@@ -109,57 +144,6 @@ export class Storage {
     return task !== undefined
   }
 
-  /**
-   * See `DataSources.awaitsDirectories`. A process that was running when this one started may have exited before this
-   * one had its data. Its directory is then read into the replica.
-   */
-  awaitsDirectories(orphanedAt: number | undefined): boolean {
-    if (this.#adopting !== undefined || this.#replica.outdated.isReleased) return true
-    const { clock, options } = this.#context
-    const now = clock.now()
-    const state = this.#unreadState()
-
-    if (state === 'free') {
-      this.#adoptFreed()
-      return true
-    }
-    if (state === 'changing') {
-      this.#waitingSince ??= now
-      return now - this.#waitingSince < deadlines(options).busyDirectory
-    }
-    const isOrphaned = orphanedAt !== undefined && orphanedAt > this.#adoptedAt
-    return state === 'used' && isOrphaned && now - orphanedAt < deadlines(options).lostLoaderDirectory
-  }
-
-  /** Called when this node starts to lead. */
-  warnIfEmpty(): void {
-    const { logger, name } = this.#context
-    // The only entry is the one that begins this leader's term.
-    if (this.#replica.table.lastApplied.sequence > 1) return
-    try {
-      const paths = this.#directories.unreadPaths.join(', ')
-      const why = `another process is using the data in ${paths}, and has not connected to this node`
-      if (paths !== '') logger.warn({ store: name }, `store ${name} starts empty, because ${why}`)
-    } catch (error) {
-      this.#giveUpOnOthers(error)
-    }
-  }
-
-  /** Tells processes that start from now on to wait for this directory. */
-  announceClose(): void {
-    if (this.#isCloseAnnounced) return
-    this.#isCloseAnnounced = true
-    this.#writer?.announceClose()
-  }
-
-  /** Called when no undelivered change refers to a released table any longer, so that its memory can be reused. */
-  changesDelivered(): void {
-    if (this.#soloWrites?.logDiscarded(this.#replica, this.#context)) this.#soloWrites = undefined
-    if (this.#hasCollectedTable || !this.#replica.outdated.isReleased) return
-    this.#hasCollectedTable = true
-    requestCollection()
-  }
-
   add(save: Save & { readonly id: number }): void {
     this.#writer?.add(save)
   }
@@ -172,83 +156,22 @@ export class Storage {
   async close(): Promise<void> {
     this.#timer?.cancel()
     this.#loading?.cancel()
-    this.#adopting?.cancel()
-    this.#reloading?.cancel()
     this.#loading = undefined
 
-    // Writes that an earlier loader has acknowledged may now exist only in this process.
-    const { lastLeader, outdated, peers } = this.#replica
-    const { logger, name, options } = this.#context
-    const hasHealthyPeer = [...peers.values()].some(({ hasData, rank }) => hasData && !isImpaired(rank))
-    const mayBeLastCopy = !options.members && lastLeader !== undefined && !hasHealthyPeer && !outdated.isReleased
-    if ((await this.#writer?.close(mayBeLastCopy)) !== false) return
-    if (!mayBeLastCopy && !this.#writer?.hasLostFile) return
-
-    const other = lastLeader === undefined ? 'another node' : `another node, such as ${lastLeader},`
-    const fate = `They are lost unless ${other} has them in memory or in its directory`
-    logger.error({ store: name }, `store ${name} has closed without saving its latest writes to ${this.#path}. ${fate}`)
-  }
-
-  #adoptFreed(): void {
-    const replica = this.#replica
-    const own = { meta: noMeta, state: replica.table.state(), entries: [] }
-    // A node that has the data may connect while the directories are being read.
-    const isWanted = (): boolean =>
-      // Identity: an installed snapshot replaces the object, even if the version is equal.
-      replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded && !replica.outdated.isReleased
-
-    const finish = (saved: Saved | undefined): void => {
-      this.#adopting = undefined
-      this.#host.handle((now) => {
-        if (isWanted()) this.#adoptedAt = now
-        if (saved !== undefined && saved !== own && replica instanceof OpenReplica) replica.adopt(saved, now)
-        replica.wakeAfter(0)
-      })
-    }
-    this.#adopting = new SlicedTask(runWhile(this.#directories.readFreed(own), isWanted), finish, (error) => {
-      this.#giveUpOnOthers(error)
-      finish(undefined)
-    })
-  }
-
-  #reload(directory: string): void {
-    const { clock, logger, name } = this.#context
-    const reloaded = (): void => {
-      this.#reloading = undefined
-      this.#host.handle(() => this.#replica.wakeAfter(0))
-    }
-    this.#reloading = new SlicedTask(this.#restoreTable(directory), reloaded, (err) => {
-      logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${errorMessage(err)}`)
-      this.#timer = clock.after(RELOAD_RETRY_MS, () => this.#reload(directory))
-    })
-  }
-
-  *#restoreTable(directory: string): Steps<void> {
-    const { reader } = this.#replica.options
-    const { saved } = yield* readDirectory(directory, { reader, isLogCommitted: true })
-    if (saved === undefined) throw new Error('it is empty')
-    this.#replica.outdated.restore(replaySaved(saved, reader), this.#context.host.name)
-  }
-
-  #unreadState(): Directories['unread'] {
-    try {
-      return this.#directories.unread
-    } catch (error) {
-      this.#giveUpOnOthers(error)
-      return undefined
-    }
-  }
-
-  /** Another process's directory must not keep this store from starting. */
-  #giveUpOnOthers(err: unknown): void {
     const { logger, name } = this.#context
-    logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${errorMessage(err)}`)
-    this.#directories.forgetUnread()
+    const [isSaved] = await Promise.all([this.#writer?.close(), this.#siblings.close()])
+    if (isSaved !== false || !this.#writer?.hasLostFile) return
+
+    const fate = 'They are lost unless another node has them'
+    logger.error(
+      { store: name },
+      `store ${name} has closed without restoring the writes that were deleted from ${this.#path}. ${fate}`,
+    )
   }
 
   #attempt(isRetry: boolean): void {
     const steps = this.#directories.open()
-    let finished: { readonly result: OpenDirectory | string } | undefined
+    let finished: { readonly result: Found } | undefined
     try {
       finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
     } catch (error) {
@@ -260,7 +183,7 @@ export class Storage {
     if (finished !== undefined) return this.#attempted(finished.result, isRetry)
 
     this.#host.pending(`it is still loading ${this.#path}`, 'loading')
-    const finish = (found: OpenDirectory | string): void => this.#attempted(found, true)
+    const finish = (found: Found): void => this.#attempted(found, true)
     this.#loading = new SlicedTask(steps, finish, (error) => this.#attemptFailed(error))
   }
 
@@ -277,22 +200,19 @@ export class Storage {
   }
 
   /** @param found the directory, or the reason why it cannot be used yet */
-  #attempted(found: OpenDirectory | string, isLate: boolean, obstacle: Obstacle = 'lock'): void {
+  #attempted(found: Found, isLate: boolean, obstacle: Obstacle = 'lock'): void {
     this.#loading = undefined
-    if (typeof found !== 'string') return this.#load(found, isLate)
+    if (typeof found !== 'string') return 'split' in found ? this.#loadSplit(found) : this.#load(found, isLate)
     this.#host.pending(found, obstacle)
     this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
   }
 
   #logDamage(directory: string, { message, isDataLoss, ...details }: Damage): void {
-    const { host, logger, name, options } = this.#context
+    const { host, logger, name } = this.#context
     const data = { store: name, directory, ...details }
     if (!isDataLoss) return logger.info(data, `store ${name}: ${message}`)
 
-    const outlook =
-      options.members === undefined
-        ? 'The dropped writes are lost unless another process has them'
-        : 'This member does not vote until it has caught up'
+    const outlook = 'If the store has no quorum without this copy, run `tsunagi store recover`'
     logger.error(data, `store ${name}: ${message}. ${outlook}`)
     host.conditions.report({
       kind: 'discarded-writes',
@@ -303,20 +223,43 @@ export class Storage {
     })
   }
 
+  /** A peer that is refused too is not eligible. A new store id is the work of `tsunagi store recover`. */
+  #checkCookie(): void {
+    const replica = this.#replica
+    if (!this.#cookies?.isRefused) return
+    const confirms = (peer: Hello): boolean =>
+      peer.storeId === replica.storeId && peer.isEligible && peer.committed.sequence > 0
+    if (replica.storeId === this.#refusedStoreId && ![...replica.peers.values()].some(confirms)) return
+    this.#cookies.isRefused = false
+    replica.hold(undefined)
+    replica.table.announce(this.#context.host.name)
+  }
+
+  #loadSplit({ saved, split }: SplitDirectory): void {
+    const replica = this.#replica
+    replica.restore(saved)
+    replica.actions = []
+    this.#splitPaths = split
+    replica.markSplit(describeSplit(split))
+    this.#host.opened()
+  }
+
   #load(found: OpenDirectory, isLate: boolean): void {
-    const { lock, mustSave, saved } = found
+    const { disk, lock, mustSave, saved } = found
     this.#writer = this.#createWriter(found)
     if (saved !== undefined) this.#replica.restore(saved)
-    if (this.#context.options.members !== undefined) this.#soloWrites = new SoloWrites(this.#replica)
+    if (this.#cookies?.accepts(disk.copy.record.cookie) === false) {
+      this.#cookies.isRefused = true
+      this.#refusedStoreId = this.#replica.storeId
+      this.#replica.hold(explainOtherCookie(lock.directory))
+    }
     // Changes that were read from disk are not reported.
     this.#replica.actions = []
-    // A member's table is part of its vote, and must stay available.
-    if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
     if (mustSave) this.#replica.saveSnapshot(this.#context.clock.now())
     void lock.setBusy(false)
     this.#host.measured(this.#writer.updateLimit(), lock.directory)
     // The application has already seen the store empty, so report the loaded values as changes.
-    if (isLate) this.#replica.table.announce(this.#context.host.name)
+    if (isLate && !this.#cookies?.isRefused) this.#replica.table.announce(this.#context.host.name)
     this.#host.opened()
   }
 
@@ -341,7 +284,9 @@ export class Storage {
         this.#host.saved(id)
         if (this.#reportedCode !== undefined) measured()
       },
+      lockLost: () => this.#host.handle(() => replica.loseCopy()),
       failed: (fault, cause) => {
+        this.#siblings.interrupt()
         this.#host.handle((now) => replica.diskFailed(now, fault, describe(cause)))
         report(cause)
       },

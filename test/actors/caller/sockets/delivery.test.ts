@@ -6,11 +6,9 @@ import { MessageCall } from '../../../../src/actors/caller/sockets/message-call.
 import { rawSocketOf } from '../../../../src/actors/caller/sockets/outgoing-message.ts'
 import { AcceptedSocket } from '../../../../src/actors/caller/sockets/socket.ts'
 import { CLOSE } from '../../../../src/actors/protocol/connection-wire.ts'
-import { ActorRecord } from '../../../../src/actors/records/record.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'
 import { deferred } from '../../../../src/base/wait.ts'
 import { ConnectedActor, type Connection, type ConnectionMessage } from '../../../../src/index.ts'
-import { ChangeWeight } from '../../../../src/store/engine/actor-keys.ts'
 import { FakeClock, TestSocket } from '../../../../src/testing/index.ts'
 import { EVENTUALLY, range, startHosts } from '../../hosts.ts'
 
@@ -152,39 +150,14 @@ describe('a socket that can be paused', () => {
 })
 
 describe('sockets that only listen', () => {
-  it('do not outweigh calls in a merge by being reattached or closed', async () => {
-    class Presence extends Board {
-      override onReattach(): void {
-        this.state.edits.push('reattached')
-      }
-
-      override onClose(): void {
-        this.state.edits.push('closed')
-      }
-    }
-    const { host } = await startHosts({ Presence })
-    const socket = new TestSocket()
-    const edits = () => host.actor<Presence>('Presence', 'a').edits()
-    host.connectActor('Presence', 'a', socket)
-    socket.say('a')
-    await expect.poll(edits, EVENTUALLY).toEqual(['a'])
-
-    using noted = vi.spyOn(ActorRecord.prototype, 'noteChange')
-    await host.stopActor('Presence', 'a')
-    await expect.poll(edits, EVENTUALLY).toContain('reattached')
-    socket.hangUp()
-    await expect.poll(edits, EVENTUALLY).toContain('closed')
-    expect(Math.max(...noted.mock.calls.flat())).toBe(ChangeWeight.incidental)
-  })
-
   it('follow their actor when its host freezes', { tags: ['long'], timeout: 40_000 }, async () => {
-    const { caller, cluster, hosts, named } = await startHosts({ Board }, { hosts: 2 })
+    const { caller, cluster, hosts, named } = await startHosts({ Board }, { hosts: 3 })
     const socket = new TestSocket()
     caller.connectActor('Board', 'a', socket)
     const frozen = named(String(await socket.next()))
 
     cluster.pause(frozen)
-    expect(await socket.next()).toBe(hosts.find((host) => host !== frozen)?.name)
+    expect(hosts.filter((host) => host !== frozen).map(({ name }) => name)).toContain(await socket.next())
     expect(caller.nodes()).toContain(frozen.name)
   })
 

@@ -134,7 +134,7 @@ describe('a channel', () => {
     expect(inFlight.map(({ args }) => args[2])).toEqual([false])
   })
 
-  it('follows an instance with a lower fence that has survived a partition, and reports the frames that it dropped', async () => {
+  it('follows a later instance with a lower fence, and reports the frames that it dropped', async () => {
     const { answer, connect, frame, inFlight } = manualGateway()
     const socket = connect()
     await answer()

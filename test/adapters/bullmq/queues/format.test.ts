@@ -41,3 +41,17 @@ it('a stored queue opens in later versions', () => {
   ])
   expect([world.do('extendLock', '1', 'token', 5), world.add()]).toEqual([1, '1001'])
 })
+
+it('opens a queue with the fields that 1.x stored for its merges', () => {
+  const world = new World()
+  const job = { name: 'mail', data: '{}', opts: {}, place: 'wait', rank: 0, order: 1, timestamp: 1, reruns: 1 }
+  world.stored.set('server ', '{"client":"a@host 1 x","origins":[["tag",2]]}')
+  world.stored.set('queue 10:bull:mails', '[{"concurrency":"9"},{},300000999,{"concurrency":5,"paused":6}]')
+  world.stored.set('job 10:bull:mails7:1-tag.2', JSON.stringify({ ...job, id: '1-tag.2', origin: 'tag.2' }))
+  world.takeOver()
+  expect([world.state('1-tag.2'), world.do('getQueueMeta'), world.add()]).toEqual([
+    'waiting',
+    { concurrency: '9' },
+    '300001000',
+  ])
+})

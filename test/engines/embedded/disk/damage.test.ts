@@ -20,8 +20,6 @@ const PAGE_BYTES = 4096
 const reader: ValueReader = { read: () => ({ value: 1, shared: true }) }
 const meta: ReplicaMeta = {
   currentTerm: { epoch: 2, loader: 'a@h' },
-  incarnation: 7,
-  incarnations: [],
   recovered: true,
 }
 
@@ -84,7 +82,7 @@ describe('a damaged log', () => {
     const opened = open()
 
     expect(opened.entries).toEqual(entries.slice(0, kept))
-    expect(opened.saved?.meta).toEqual({ ...meta, incarnation: 0, recovered: false })
+    expect(opened.saved?.meta).toEqual({ ...meta, recovered: false })
     expect(opened.damage).toEqual({
       message: expect.stringContaining(`The writes up to version 2.${kept}@a@h were kept`),
       droppedBytes: damaged.length - (ends[kept] as number),
@@ -171,18 +169,19 @@ describe('a damaged log', () => {
     await fc.assert(property, { numRuns: RUNS })
   })
 
-  it('is reported by its store, which continues with the earlier writes', async () => {
+  it('is reported by its store, which has the earlier writes but no longer votes', async () => {
     await using cluster = await Cluster.create()
     const node = await cluster.start('a')
     const before = node.store({ directory })
     for (const key of ['first', 'second']) await before.put(key, key.repeat(20))
     await before.close()
-    change(join(directory, '1.log'), (bytes) => flipBit(bytes, bytes.length - 20))
+    change(join(directory, '1.log'), (bytes) => flipBit(bytes, bytes.indexOf('secondsecond')))
 
     const after = node.store({ directory })
-    await after.ready()
+    await expect(after.put('third', 1, { timeout: 500 })).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
 
-    expect([...after.keys()]).toEqual(['first'])
+    expect(await after.get('first')).toBe('first'.repeat(20))
+    await expect(after.get('second', { timeout: 100 })).rejects.toThrow()
     expect(cluster.lines('error', '1.log is damaged')).toEqual([
       expect.stringMatching(/bytes were dropped.*1\.log\.damaged/),
     ])

@@ -53,32 +53,11 @@ describe('processes with the same directory', () => {
       await using stage = new Stage()
       const actors: Actor[] = []
       for (const name of ['a', 'b', 'c']) actors.push(stage.open(await stage.node(name), { directory }))
+      for (const { engine } of actors) await engine.ready({ ...WAIT, nodes: 2 })
       for (const { engine, node } of actors) await engine.submit(put(node.name), { ...WAIT, durability: 'all' })
       expect(readdirSync(directory)).toEqual(expect.arrayContaining(['process-2', 'process-3']))
     }
     await alone(async (actor) => expect(keysOf(actor)).toHaveLength(3))
-  })
-
-  it('lose nothing that only one of them had, whichever runs next', async () => {
-    const stages = [new Stage(), new Stage(), new Stage()]
-    const actors: Actor[] = []
-    for (const [i, stage] of stages.entries()) {
-      const actor = stage.open(await stage.node(`a${i}`), { directory })
-      actors.push(actor)
-      await actor.engine.submit(put('same', i), WAIT)
-      await actor.engine.submit(put(`only${i}`), WAIT)
-    }
-    for (const stage of stages) await stage[Symbol.asyncDispose]()
-    for (let restart = 0; restart < 2; restart++) {
-      await alone(async (actor) => {
-        expect(keysOf(actor)).toEqual(['only0', 'only1', 'only2', 'same'])
-        await actor.engine.submit({ kind: 'delete', key: 'only1' }, WAIT)
-        await actor.engine.submit(put('only1'), WAIT)
-      })
-    }
-    // Deleted keys are not resurrected from the other directories.
-    await alone(async ({ engine }) => void (await engine.submit({ kind: 'delete', key: 'only2' }, WAIT)))
-    await alone(async (actor) => expect(keysOf(actor)).toEqual(['only0', 'only1', 'same']))
   })
 
   it('continue with the latest values, even if each starts before the previous process exits', async () => {
@@ -161,51 +140,60 @@ describe('a directory whose last process cannot be checked', () => {
     await rejected
   })
 
-  it('is left to a process that still sends heartbeats', { timeout: 120_000 }, async () => {
-    await using _keeper = await startKeeper()
+  it('is left to a process that still sends heartbeats, until that is killed', { timeout: 120_000 }, async () => {
+    await using keeper = await startKeeper()
     await using stage = new Stage()
     const { engine } = stage.open(await stage.node('a'), { directory })
-    await engine.ready()
+    await expect(engine.submit(put('own'), { timeout: 6000 })).rejects.toMatchObject({
+      code: 'ERR_STORE_LOCKED',
+      message: expect.stringContaining(`is in use by process ${keeper.pid} on monday`),
+    })
+    keeper.kill('SIGKILL')
+    await engine.ready(WAIT)
     await engine.submit(put('own'), WAIT)
-    expect(readdirSync(directory)).toContain('process-2')
   })
 
-  it('is not written by a process that was suspended during the takeover', { timeout: 180_000 }, async () => {
-    await using keeper = await startKeeper()
-    keeper.writeLine('put before')
-    await keeper.waitForOutput(/^before: written$/, WAIT)
-    keeper.kill('SIGSTOP')
+  it.each([[[]], [['member']]])(
+    'is not written by a process that was suspended during the takeover: %j',
     {
-      await using stage = new Stage()
-      const actor = stage.open(await stage.node('a'), { directory })
-      await actor.engine.ready()
-      expect(keysOf(actor)).toEqual(['before'])
-      await actor.engine.submit(put('meanwhile'), WAIT)
-      keeper.kill('SIGCONT')
-      keeper.writeLine('put after')
-      await keeper.waitForOutput(/another process has taken over the directory/, WAIT)
-      await keeper.waitForOutput(/^after: written$/, WAIT)
-      await actor.engine.submit(put('last'), WAIT)
-    }
-    keeper.kill('SIGKILL')
-    await keeper.exited
-    // The lock of a host that is gone.
-    await alone(async (actor) => expect(keysOf(actor)).toEqual(['after', 'before', 'last', 'meanwhile']))
-  })
+      timeout: 180_000,
+    },
+    async (role) => {
+      await using keeper = await startKeeper(...role)
+      keeper.writeLine('put before')
+      await keeper.waitForOutput(/^before: written$/, WAIT)
+      keeper.kill('SIGSTOP')
+      {
+        await using stage = new Stage()
+        const node = await stage.node('a')
+        const actor = stage.open(node, { directory, members: role.length > 0 ? [node.name] : undefined })
+        await actor.engine.ready()
+        expect(keysOf(actor)).toEqual(['before'])
+        await actor.engine.submit(put('meanwhile'), WAIT)
+        keeper.kill('SIGCONT')
+        keeper.writeLine('put after')
+        await keeper.waitForOutput(/^after: /, WAIT)
+        expect(keeper.output).not.toContain('after: written')
+        await actor.engine.submit(put('last'), WAIT)
+        keeper.kill('SIGKILL')
+        await keeper.exited
+      }
+      await alone(async (actor) => expect(keysOf(actor)).toEqual(['before', 'last', 'meanwhile']))
+    },
+  )
 })
 
 describe('a directory of a member', () => {
   const members = ['a@127.0.0.1', 'b@127.0.0.1']
 
-  it('is refused to other members while its process runs, and after that', async () => {
+  it('can be shared with other members', async () => {
     await using stage = new Stage()
-    const [a, b] = [await stage.node('a'), await stage.node('b')]
-    const first = stage.open(a, { directory, members })
-    const open = () => stage.open(b, { directory, members })
-    expect(open).toThrow(expect.objectContaining({ code: 'ERR_STORE_LOCKED' }))
-    await first.engine.close()
-    expect(open).toThrow(`${directory} belongs to member a@127.0.0.1`)
-    stage.open(a, { directory, members })
+    const actors = [await stage.node('a'), await stage.node('b')].map((node) =>
+      stage.open(node, { directory, members }),
+    )
+    for (const { engine } of actors) await engine.ready(WAIT)
+    for (const { engine } of actors) await engine.submit(put('x'), WAIT)
+    expect(readdirSync(directory)).toContain('process-2')
   })
 
   it('is found again by a single member that was renamed', async () => {
@@ -233,35 +221,5 @@ describe('a directory of a member', () => {
       expect(keysOf(member)).toEqual(['x'])
       await member.engine.close()
     }
-  })
-
-  it('is not written by a process that was suspended while another process used it', { timeout: 120_000 }, async () => {
-    await using keeper = await startKeeper('member')
-    keeper.writeLine('put before')
-    await keeper.waitForOutput(/^before: written$/, WAIT)
-    keeper.kill('SIGSTOP')
-    await using stage = new Stage()
-    const node = await stage.node('a')
-    const actor = stage.open(node, { directory, members: [node.name] })
-    await actor.engine.ready()
-    keeper.kill('SIGCONT')
-    keeper.writeLine('put after')
-    await keeper.waitForOutput(/^after: .* another process has taken over .*: restart this process$/, WAIT)
-    await actor.engine.submit(put('last'), WAIT)
-    await actor.engine.close()
-    const again = stage.open(node, { directory, members: [node.name] })
-    await again.engine.ready(WAIT)
-    expect(keysOf(again)).toEqual(['before', 'last'])
-  })
-
-  it('is reused after its holder on another host has exited', { timeout: 120_000 }, async () => {
-    await using keeper = await startKeeper()
-    await using stage = new Stage()
-    const node = await stage.node('a')
-    const { engine } = stage.open(node, { directory, members: [node.name] })
-    await expect(engine.submit(put('x'), { timeout: 5000 })).rejects.toMatchObject({ code: 'ERR_STORE_LOCKED' })
-    expect(engine.status().missing).toContain(`is in use by the store store of process ${keeper.pid} on monday`)
-    keeper.kill('SIGKILL')
-    await engine.submit(put('x'))
   })
 })

@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock } from '../../../../src/base/clock.ts'
+import * as timers from '../../../../src/base/timers.ts'
 import {
   type DirectoryHolder,
   DirectoryLock,
@@ -161,6 +162,25 @@ describe('a directory lock', () => {
     await lock.setBusy(false)
     await vi.waitUntil(() => (tryToTake() as DirectoryHolder).isRunning)
   }, 60_000)
+
+  it('does not expire while the process that waits for it sleeps too', () => {
+    takeAsleep()
+    rewrite({ host: 'elsewhere' })
+    expect(tryToTake()).toMatchObject({ isRunning: false })
+
+    age(3_600_000)
+    using _afterSleep = vi.spyOn(timers, 'wallClock').mockReturnValue(Date.now() + 3_600_000)
+    // The first attempt takes the changed time for a heartbeat.
+    for (const taken of [tryToTake(), tryToTake()]) expect(taken).not.toBeInstanceOf(DirectoryLock)
+  })
+
+  it.each(['wallClock', 'monotonicNow'] as const)('is overdue once %s shows a pause', (clock) => {
+    const lock = take()
+    expect(lock.isOverdue).toBe(false)
+    const later = (clock === 'wallClock' ? timers.wallClock() : timers.monotonicNow()) + 8000
+    using _afterPause = vi.spyOn(timers, clock).mockReturnValue(later)
+    expect(lock.isOverdue).toBe(true)
+  })
 
   it('is taken over 10 s after the last heartbeat, even if the clock was set back', { timeout: 30_000 }, async () => {
     takeAsleep()

@@ -7,7 +7,7 @@
  */
 import { expect, it } from 'vitest'
 import { readDirectory } from '../../../../src/engines/embedded/disk/disk-reader.ts'
-import { replaySaved } from '../../../../src/engines/embedded/replication/merge/merge-saved.ts'
+import { Table } from '../../../../src/engines/embedded/replication/log/table.ts'
 import { runToEnd } from '../../../../src/engines/embedded/sliced-task.ts'
 import type { Store } from '../../../../src/store/store.ts'
 import type { FileFault, FileOperation } from '../../../support/faulty-disk.ts'
@@ -74,6 +74,7 @@ class Trial {
     const { activity, role } = this.#setup
     this.#stage.disk.freeBytes = 100_000
     for (const name of this.#names) this.#open(name)
+    await this.#stage.finish(Promise.all([...this.#stores.values()].map((store) => store.ready())))
     expect(await this.#writeEverywhere()).not.toContain(false)
     this.#victim = this.#names.find((name) => this.#stores.get(name)?.status.role === role) as string
     if (activity !== 'joining' && activity !== 'restarting') return
@@ -99,20 +100,17 @@ class Trial {
       return
     }
 
-    // The first burst starts a compaction, and the second is too large for the log.
-    for (const count of activity === 'compaction' ? [12, 45] : []) {
+    if (activity === 'compaction') {
       const store = this.#stores.get(this.#victim) as Store
-      const burst = Array.from({ length: count }, () => store.put('filler', Buffer.alloc(2000)))
+      const burst = Array.from({ length: 12 }, () => store.put('filler', Buffer.alloc(2000)))
       await stage.finish(Promise.allSettled([...burst, this.#write(store)]))
-      // Members hold a burst back instead.
-      if (this.#setup.hasMembers) break
     }
     await this.#writeEverywhere()
   }
 
   /** Writes succeed wherever they would after a crash of the victim, and the victim says what is wrong. */
   async #checkDuringFault({ fault, isPermanent }: Injection): Promise<void> {
-    const { hasMembers, size } = this.#setup
+    const { size } = this.#setup
     await this.#writeEverywhere()
     if (fault === 'hang') await this.#stage.pass(DETECTION_MS)
     const results = await this.#writeEverywhere()
@@ -121,7 +119,7 @@ class Trial {
     const victim = this.#stores.get(this.#victim)
     // A member that has lost its directory needs both other members to recover.
     const isRecovering = [...this.#stores.values()].some((it) => it !== victim && it.status.role === 'recovering')
-    if (size >= (hasMembers ? 3 : 2) && !isRecovering) expect(results).not.toContain(false)
+    if (size >= 2 && !isRecovering) expect(results).not.toContain(false)
     else if (isPermanent) expect(results).not.toContain(true)
 
     if (victim === undefined || !(isPermanent || results.includes(false))) return
@@ -150,7 +148,9 @@ class Trial {
       const read = () => runToEnd(readDirectory(this.#stage.directory(name), { reader }))
       const { gap, invalid, saved } = this.#stage.disk.bypass(read)
       expect({ gap, isDamaged: invalid?.isIncomplete === false }).toEqual({ gap: undefined, isDamaged: false })
-      return saved && replaySaved(saved, reader).entries
+      const table = Table.detached(reader, saved?.state)
+      for (const entry of saved?.entries ?? []) table.apply(entry)
+      return table.state().entries
     })
     expect(this.#acknowledged.filter((key) => tables.filter((table) => table?.has(key)).length < copies)).toEqual([])
   }
@@ -203,6 +203,8 @@ function* setups(): Iterable<Setup> {
   for (const activity of ['writes', 'compaction', 'joining', 'restarting', 'leaving'] as const) {
     for (const size of [1, 2, 3]) {
       for (const hasMembers of [false, true]) {
+        // Two members have no quorum once one has lost its directory.
+        if (activity === 'joining' && hasMembers && size === 2) continue
         yield { activity, size, hasMembers, role: 'loader' }
         if (size > 1) yield { activity, size, hasMembers, role: 'follower' }
       }

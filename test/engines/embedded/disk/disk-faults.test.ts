@@ -127,9 +127,10 @@ describe('a store', () => {
   it('flushes a table before it deletes the old log, even without sync', async () => {
     await using stage = await DiskStage.start(['a'])
     const names: string[] = []
-    stage.disk.inject = ({ name }) => void names.push(name)
     stage.disk.freeBytes = 100_000
     const store = stage.open('a', undefined, { sync: false })
+    await stage.finish(store.ready())
+    stage.disk.inject = ({ name }) => void names.push(name)
     for (let i = 0; i < 15; i++) await stage.finish(store.put('k', Buffer.alloc(2000)))
     const steps = new Set(names.filter((name) => /^(datasync|sync|rename|rm) /.test(name)))
     expect([...steps]).toEqual(['datasync 2.log', 'datasync 2.table.new', 'rename 2.table.new', 'sync a', 'rm 1.log'])
@@ -140,15 +141,15 @@ describe('a store', () => {
     const store = stage.open('a')
     for (const key of ['first', 'second']) await stage.finish(store.put(key, Buffer.alloc(100_000)))
     stage.disk.inject = ({ name }) => (name.startsWith(operation) ? 'ENOSPC' : undefined)
-    const pending = store.put('pending', 1)
+    await expect(stage.finish(store.put('rejected', 1))).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
     await stage.until(() => store.status.failure !== undefined)
     stage.disk.freeBytes = 50_000
     stage.disk.repair()
-    await stage.finish(pending)
+    await stage.until(() => store.status.loader !== undefined)
     await stage.finish(store.delete('first'))
 
     await stage.finish(store.close())
-    expect([...(await reopen(stage, 'a')).keys()]).toEqual(['second', 'pending'])
+    expect([...(await reopen(stage, 'a')).keys()].filter((key) => key !== 'rejected')).toEqual(['second'])
     expect(stage.cluster.lines('error', '')).toEqual([])
   })
 
@@ -184,16 +185,6 @@ describe('a store', () => {
     })
   })
 
-  it('accepts its next write after a process that took over has replaced its files', async () => {
-    await using stage = await DiskStage.start(['a'])
-    const store = stage.open('a')
-    await stage.finish(store.put('before', 1))
-    writeFileSync(join(stage.directory('a'), '3.table'), '')
-    for (const file of ['lock', '1.log']) rmSync(join(stage.directory('a'), file))
-    await stage.pass(1000)
-    await expect(stage.finish(store.put('after', 1))).resolves.toBeDefined()
-  })
-
   it.each([true, false])('saves or reports a log that was deleted from a full disk (room: %s)', async (hasRoom) => {
     await using stage = await DiskStage.start(['a'])
     const store = stage.open('a')
@@ -204,8 +195,9 @@ describe('a store', () => {
     if (hasRoom) stage.disk.repair()
     await stage.finish(store.close())
     stage.disk.repair()
-    expect((await reopen(stage, 'a')).has('k')).toBe(hasRoom)
-    expect(stage.cluster.lines('error', 'without saving')).toHaveLength(hasRoom ? 0 : 1)
+    if (hasRoom) expect((await reopen(stage, 'a')).has('k')).toBe(true)
+    else await expect(reopen(stage, 'a')).rejects.toThrow('tsunagi store recover')
+    expect(stage.cluster.lines('error', 'without restoring')).toHaveLength(hasRoom ? 0 : 1)
   })
 
   it('confirms no strict read of a write that its failed disk lacks', async () => {
@@ -213,7 +205,7 @@ describe('a store', () => {
     const store = stage.open('a')
     const read = () => stage.finish(store.get('k', { consistent: 'strict' }))
     await stage.finish(store.put('k', 1))
-    stage.disk.inject = () => 'ENOSPC'
+    stage.disk.inject = ({ name }) => (name.startsWith('write ') ? 'ENOSPC' : undefined)
     await expect(stage.finish(store.put('k', 2))).rejects.toThrow()
     await expect(read()).rejects.toThrow()
     stage.disk.repair()
@@ -243,21 +235,7 @@ describe('a store', () => {
     await expect(stage.finish(store.put('large', Buffer.alloc(50_000)))).rejects.toMatchObject({ code: 'ERR_LIMIT' })
     stage.disk.inject = () => 'EIO'
     await expect(stage.finish(store.put('pending', 1))).rejects.toThrow()
-    await expect(stage.finish(store.delete('k'))).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
-  })
-
-  it.each([true, false])('saves the last copy when it closes, or logs the loss (repaired: %s)', async (isRepaired) => {
-    await using stage = await DiskStage.start(['a', 'b'])
-    const [a, b] = [stage.open('a'), stage.open('b')]
-    await stage.finish(b.ready())
-    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('b')) ? 'ENOSPC' : undefined)
-    await stage.finish(a.put('k', 1))
-    await stage.finish(a.close())
-    if (isRepaired) stage.disk.repair()
-    await stage.finish(b.close())
-    stage.disk.repair()
-    expect((await reopen(stage, 'b')).has('k')).toBe(isRepaired)
-    expect(stage.cluster.lines('error', 'without saving')).toHaveLength(isRepaired ? 0 : 1)
+    await expect(stage.finish(store.delete('k'))).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
   })
 
   it('keeps its limit while another store on the volume is compacting', async () => {
@@ -265,8 +243,9 @@ describe('a store', () => {
     stage.disk.freeBytes = 1_000_000
     const small = stage.open('a')
     const large = stage.nodes.get('a')?.store({ name: 'large', directory: stage.directory('large') }) as Store
-    stage.disk.inject = ({ name }) => (name.startsWith('rename ') ? 'hang' : undefined)
+    stage.disk.inject = ({ name }) => (/^rename .*table/.test(name) ? 'hang' : undefined)
     for (let i = 0; i < 2; i++) await stage.finish(large.put('k', Buffer.alloc(300_000)))
+    await stage.pass(1000)
     stage.disk.freeBytes = 100_000
     await stage.pass(5000)
     await expect(stage.finish(small.put('k', 1))).resolves.toBeDefined()
@@ -281,14 +260,6 @@ describe('a store', () => {
     await resize(60_000)
     await expect(resize(61_000)).rejects.toThrow('is full')
     await resize(1000)
-  })
-
-  it('warns if it starts empty while an unconnected process has the data', async () => {
-    await using stage = await DiskStage.start(['a'])
-    await stage.finish(stage.open('a').put('k', 1))
-    const stranger = await stage.cluster.start('b', { clock: stage.clock, epmd: false, listen: false })
-    await stage.finish(stranger.store({ directory: stage.directory('a') }).ready())
-    expect(stage.cluster.lines('warn', 'starts empty')).toEqual([expect.stringContaining(stage.directory('a'))])
   })
 
   it.each([undefined, ['a']])('finishes a slow write before its node leaves (members: %s)', async (members) => {
@@ -327,34 +298,10 @@ describe('a store', () => {
 describe('a member', () => {
   const members = ['a', 'b', 'c']
 
-  it.each([1, 5000])('logs the %i writes that it made without members and discards', async (count) => {
-    await using stage = await DiskStage.start(members)
-    const stores = members.map((name) => stage.open(name, members))
-    await stage.pass(0)
-    await stage.finish(Promise.all(stores.map((store) => store.put('shared', 1, { durability: 'all' }))))
-    await stage.finish(Promise.all(stores.map((store) => store.close())))
-
-    // Little space makes the larger run compact its writes into a table.
-    stage.disk.freeBytes = 2_000_000
-    const solo = stage.open('a')
-    await stage.finish(Promise.all(Array.from({ length: count }, (_, i) => solo.put(`solo${i}`, 1))))
-    if (count > 1) await stage.finish(solo.put('large', Buffer.alloc(300_000)).then(() => solo.delete('large')))
-    await stage.finish(solo.close())
-
-    const others = ['b', 'c'].map((name) => stage.open(name, members))
-    await stage.pass(3000)
-    await stage.finish((others[0] as Store).put('later', 1))
-    const rejoined = stage.open('a', members)
-    await stage.finish(rejoined.ready({ timeout: 30_000 }))
-    expect([...rejoined.keys()].sort()).toEqual(['later', 'shared'])
-    const logged = stage.cluster.lines('error', `without the \`members\` option`)
-    expect(logged).toEqual([expect.stringMatching(count > 1 ? /discarded 50\d\d .*solo0/ : /discarded 1 .*solo0/)])
-  })
-
   it.each(['closing', 'a disk failure'])('serves committed writes without a majority after %s', async (event) => {
     await using stage = await DiskStage.start(members)
     const stores = members.map((name) => stage.open(name, members))
-    await stage.pass(0)
+    await stage.finish(Promise.all(stores.map((store) => store.ready())))
     await stage.finish((stores[0] as Store).put('k', 1, { durability: 'all' }))
     if (event !== 'closing') {
       await stage.pass(1000)
@@ -379,7 +326,7 @@ describe('a member', () => {
   it("rejects an 'all' write without applying it while another member's disk has failed", async () => {
     await using stage = await DiskStage.start(members)
     const [store, , failing] = members.map((name) => stage.open(name, members)) as [Store, Store, Store]
-    await stage.pass(0)
+    await stage.finish(store.ready())
     await stage.finish(store.put('k', 1, { durability: 'all' }))
     stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('c')) ? 'EIO' : undefined)
     await stage.finish(store.put('k', 2))

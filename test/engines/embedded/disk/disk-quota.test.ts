@@ -2,15 +2,21 @@ import { expect, it, vi } from 'vitest'
 import { Conditions } from '../../../../src/base/conditions.ts'
 import { DiskQuota } from '../../../../src/engines/embedded/disk/disk-quota.ts'
 import { DISK_FAULT_QUOTA } from '../../../../src/engines/embedded/replication/log/growth.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
+import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import type { EngineContext } from '../../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 
-function setUp(nodes: string[] = [], members?: string[], loader?: string[]) {
+function setUp(nodes: string[] = [], members = ['a']) {
   const [conditions, warn, sent] = [new Conditions(new FakeClock()), vi.fn(), [] as string[]]
-  const context = { name: 'shop', host: { name: 'a', conditions }, logger: { warn }, options: { members, loader } }
+  const context = { name: 'shop', host: { name: 'a', conditions }, logger: { warn }, options: {} }
   const isConnected = (node: string) => node === 'a' || nodes.includes(node)
-  const replica = { nodes, isConnected, options: { durable: true }, table: { storedBytes: 0 } } as unknown as Replica
+  const voters = {
+    names: new Set(members),
+    isQuorum: () => 2 * members.filter(isConnected).length > members.length,
+    quorumValue: (limitOf: (node: string) => number) => members.map(limitOf).sort((a, b) => b - a)[members.length >> 1],
+  }
+  const table = { storedBytes: 0 }
+  const replica = { nodes, isConnected, voters, options: { durable: true }, table } as unknown as VoterReplica
   const quota = new DiskQuota(context as unknown as EngineContext, replica, (_, notice) => sent.push(`${notice}`))
 
   const problems = () => conditions.list().map(({ kind }) => kind)
@@ -47,23 +53,21 @@ it('a limit is announced again once it has drifted by more than 5%', () => {
   expect(sent).toEqual(['1000', '1051', '1000', '0'])
 })
 
-it('without members, the largest connected disk sets the quota, and a peer that returns must announce it again', () => {
+it('a voter that returns must announce its limit again', () => {
   const nodes = ['b']
-  const { fill, notify, quota, replica } = setUp(nodes)
+  const { fill, notify, quota, replica } = setUp(nodes, ['a', 'b'])
   fill(0)
-  notify('b', 5000)
-  expect(replica.quota.bytes).toBe(5000)
+  notify('b', 500)
+  expect(replica.quota.bytes).toBe(500)
 
   nodes.pop()
   quota.update()
-  expect(replica.quota.bytes).toBe(1000)
-
   nodes.push('b')
   quota.update()
-  expect(replica.quota.bytes).toBe(Number.POSITIVE_INFINITY)
+  expect(replica.quota.bytes).toBe(1000)
 })
 
-it('with members, the quota is what a majority has room for', () => {
+it('the quota is what a quorum has room for', () => {
   const { fill, notify, replica } = setUp(['b', 'c', 'other'], ['a', 'b', 'c'])
   fill(0)
   notify('other', 9000)
@@ -75,22 +79,8 @@ it('with members, the quota is what a majority has room for', () => {
   expect(replica.quota).toMatchObject({ bytes: 1000, failedMember: 'c' })
 })
 
-it("with a list of loaders, another node's larger disk does not raise the quota", () => {
-  const { fill, notify, replica } = setUp(['b'], undefined, ['b'])
-  fill(0)
-  notify('b', 500)
-  expect(replica.quota.bytes).toBe(500)
-})
-
-it('a node without a directory says so once, and cannot stand in for a disk', () => {
-  const { notify, replica, sent } = setUp(['b'])
-  Object.assign(replica.options, { durable: false })
-  for (const limit of [2000, 3000]) notify('b', limit)
-  expect([sent, replica.quota.bytes]).toEqual([['-2'], 3000])
-})
-
 it('a node with a directory announces nothing before it has measured, and ignores an invalid notice', () => {
-  const { fill, notify, replica, sent } = setUp(['b'])
+  const { fill, notify, replica, sent } = setUp(['b'], ['b'])
   for (const limit of [2000, Number.NaN, -3]) notify('b', limit)
   expect(sent).toEqual([])
   fill(0)

@@ -12,7 +12,6 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Disk } from '../../../../src/engines/embedded/disk/disk.ts'
-import { frameRecord } from '../../../../src/engines/embedded/disk/records.ts'
 import type { ReplicaMeta } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { LogEntry } from '../../../../src/engines/embedded/replication/log/log.ts'
 import { Snapshot } from '../../../../src/engines/embedded/replication/log/snapshot.ts'
@@ -25,7 +24,7 @@ import * as vectors from '../vectors.ts'
 const reader: ValueReader = { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
 
 function meta(epoch: number): ReplicaMeta {
-  return { currentTerm: { epoch, loader: 'a@h' }, incarnation: 7, incarnations: [['b@h', 3]], recovered: true }
+  return { currentTerm: { epoch, loader: 'a@h' }, recovered: true }
 }
 
 function entry(sequence: number, text = `v${sequence}`): LogEntry {
@@ -122,17 +121,6 @@ describe('a disk', () => {
     expect(saved?.entries[0]?.operation).toEqual(merge.operation)
   })
 
-  it('has the same files as in version 0.2.0, plus commit marks, which that version ignores', async () => {
-    const { disk } = open()
-    const { meta, entries } = vectors
-    await disk.write([{ meta, state: vectors.table(), entries }])
-    await disk.close()
-    const written = readdirSync(directory).map((name) => [name, readFileSync(join(directory, name), 'hex')])
-    const mark = frameRecord({ kind: 'position', lastIncluded: vectors.table().lastIncluded }).toString('hex')
-    const expected = vectors.files.map(([name, hex]) => [name, name.endsWith('.log') ? mark + hex + mark : hex])
-    expect(Object.fromEntries(written)).toEqual(Object.fromEntries(expected))
-  })
-
   it('reads the files of version 0.2.0', () => {
     for (const [name, hex] of vectors.files) writeFileSync(join(directory, name), hex, 'hex')
     const { saved, damage } = open()
@@ -151,7 +139,7 @@ describe('a disk', () => {
     })
     expect(damage).toBeUndefined()
     const state = { lastIncluded, entries: TableEntries.of(entries), vector, sessions }
-    expect(saved).toEqual({ meta: vectors.meta, state, entries: kept })
+    expect(saved).toEqual({ meta: { currentTerm: vectors.meta.currentTerm, recovered: true }, state, entries: kept })
     for (const [key, { bytes }] of entries) expect(saved?.state?.entries.get(key)?.bytes).toEqual(bytes)
   })
 
@@ -164,7 +152,9 @@ describe('a disk', () => {
     expect(saved?.state?.lastIncluded).toEqual(table(10).lastIncluded)
     expect(saved?.state?.sessions).toEqual(table(10).sessions)
     const values = [...(saved?.state?.entries.values() ?? [])]
-    expect(values).toMatchObject([{ key: 'k', value: 'v', staleAt: 5, expiresAt: 6 }])
+    expect(
+      values.map(({ bytes, expiresAt, key, staleAt }) => ({ key, bytes: Buffer.from(bytes), staleAt, expiresAt })),
+    ).toEqual([{ key: 'k', bytes: Buffer.from('v'), staleAt: 5, expiresAt: 6 }])
     expect(sequences()).toEqual([11])
   })
 

@@ -4,7 +4,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
+import { Folder } from '../../../config/folder.ts'
 import { startNodeProcess } from '../../../support/child.ts'
 import type { OsProcess } from '../../../support/os-process.ts'
 import { Stage } from '../stage.ts'
@@ -88,3 +89,37 @@ it('no acknowledged write is lost when processes with the same directory are kil
     rmSync(directory, { recursive: true })
   }
 })
+
+it.each([0, 1, 2])(
+  'process %i of three keeps writing after the others in its directory are killed',
+  {
+    timeout: 300_000,
+  },
+  async (index) => {
+    using directory = new Folder()
+    await using stage = new Stage()
+    const port = String(await stage.epmd())
+    const all = names.map((name) =>
+      startNodeProcess(['--import', 'tsx', WRITER, name, stage.cookie, port, directory.path, 'open', ...names]),
+    )
+    onTestFinished(async () => void (await Promise.all(all.map((writer) => writer[Symbol.asyncDispose]()))))
+    const writesMore = (writer: OsProcess): Promise<unknown> => {
+      const count = writer.output.length + 500
+      return writer.waitUntil(() => writer.output.length > count || undefined, 'to write', TIMEOUT_MS)
+    }
+    for (const writer of all) await writesMore(writer)
+
+    const survivor = all[index] as OsProcess
+    const victims = all.filter((writer) => writer !== survivor)
+    for (const writer of victims) writer.kill('SIGKILL')
+    for (const writer of victims) await writer.exited
+    await writesMore(survivor)
+    survivor.kill('SIGKILL')
+    await survivor.exited
+
+    const { engine } = stage.open(await stage.node('a'), { directory: directory.path })
+    await engine.ready({ timeout: TIMEOUT_MS })
+    const acknowledged = all.flatMap(({ output }) => output)
+    expect(acknowledged.filter((key) => engine.read(key) === undefined)).toEqual([])
+  },
+)

@@ -2,8 +2,7 @@
 import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setImmediate } from 'node:timers/promises'
-import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
 import { Disk } from '../../../../src/engines/embedded/disk/disk.ts'
 import type { LogEntry } from '../../../../src/engines/embedded/replication/log/log.ts'
 import { runToEnd } from '../../../../src/engines/embedded/sliced-task.ts'
@@ -88,75 +87,6 @@ describe('a large directory', () => {
     const store = node.store({ directory })
     await store.ready()
     expect(store.status.size).toBe(KEYS)
-  })
-
-  it('is merged with another large directory in the background', async () => {
-    await using cluster = await Cluster.create()
-    const node = await cluster.start('a')
-    const unrelated = node.store({ directory: join(directory, 'process-2'), sync: false })
-    await fill(unrelated, 'other')
-    await unrelated.close()
-
-    const store = node.store({ directory })
-    await setImmediate()
-    expect(store.status.role).toBe('joining')
-
-    await store.ready()
-    expect(store.status.size).toBe(2 * KEYS)
-  })
-})
-
-describe('an outdated directory', { timeout: 120_000 }, () => {
-  /** Opens the large directory next to a loader that has moved on. Resolves when its values have been released. */
-  async function rejoin(cluster: Cluster) {
-    const ahead = join(directory, 'ahead')
-    const outdated = join(directory, 'outdated')
-    for (const path of [ahead, outdated]) cpSync(large, path, { recursive: true })
-    const loader = (await cluster.join('a')).store({ directory: ahead, sync: false })
-    await fill(loader, 'new')
-    await loader.delete('key0')
-
-    const node = await cluster.join('b')
-    await node.connect('a@127.0.0.1')
-    const store = node.store({ directory: outdated })
-    while (store.status.sequence === 0) await setImmediate()
-    while (store.status.bytes !== 0) {
-      expect(store.status.role).not.toBe('follower')
-      await setImmediate()
-    }
-    return { loader, store }
-  }
-
-  it("is dropped from memory while the loader's copy arrives", async () => {
-    await using cluster = await Cluster.create()
-    const { store } = await rejoin(cluster)
-
-    await store.ready(WAIT)
-
-    expect(store.status.size).toBe(2 * KEYS - 1)
-    expect(store.has('key0')).toBe(false)
-  })
-
-  it('is read again before its process leads, if the loader is lost during the copy', async () => {
-    await using cluster = await Cluster.create()
-    const { loader, store } = await rejoin(cluster)
-
-    await loader.close()
-    await store.ready(WAIT)
-
-    expect(store.status).toMatchObject({ role: 'loader', size: KEYS })
-    expect(store.peek('key0')).toBe(VALUE)
-  })
-
-  it('is read again before its process joins another loader, which would otherwise miss its keys', async () => {
-    await using cluster = await Cluster.create()
-    const { loader, store } = await rejoin(cluster)
-
-    await loader.close()
-    const other = (await cluster.join('c')).store()
-    await Promise.all([store, other].map((each) => each.ready({ ...WAIT, nodes: 1 })))
-
-    await vi.waitFor(() => expect([store.status.size, other.status.size]).toEqual([KEYS, KEYS]), WAIT)
   })
 })
 

@@ -15,8 +15,6 @@ import { Cluster } from '../../../support/cluster.ts'
 const reader: ValueReader = { read: () => ({ value: 1, shared: true }) }
 const meta: ReplicaMeta = {
   currentTerm: { epoch: 2, loader: 'a@h' },
-  incarnation: 7,
-  incarnations: [],
   recovered: true,
 }
 
@@ -138,6 +136,18 @@ describe('a gap in the log', () => {
     expect(open()).toMatchObject({ canVote: true, lastIndex: older.length + 1, damage: undefined })
   })
 
+  it("does not put an interrupted snapshot's entries on top of another history", async () => {
+    await run([1, 2])
+    const { disk } = open()
+    mkdirSync(join(directory, '2.table.new'))
+    const state = new Snapshot(1, new Map(), new Version(1, 'other@h', 2), [], [], () => {})
+    await expect(disk.write([{ meta, state, entries: [entry(3)] }])).rejects.toThrow()
+    await disk.close()
+    rmSync(join(directory, '2.table.new'), { recursive: true })
+
+    expect(open()).toMatchObject({ lastIndex: 2, damage: undefined })
+  })
+
   it('names the previous log if that is missing', async () => {
     await run([1, 2])
     await run([3])
@@ -182,7 +192,7 @@ describe('a gap in the log', () => {
     }
     rmSync(join(directory, '1.log'))
 
-    await node.store({ directory }).ready()
+    await expect(node.store({ directory }).ready({ timeout: 500 })).rejects.toThrow()
 
     expect(cluster.lines('error', 'is incomplete')).toEqual([
       expect.stringMatching(/earlier log, is missing, which held entries 1 to \d+.*2\.log\.damaged/),
@@ -191,26 +201,13 @@ describe('a gap in the log', () => {
 })
 
 describe('a log that repeats earlier entries', () => {
-  it('is reported if a backup was copied over a repaired directory', async () => {
-    await using cluster = await Cluster.create()
-    const node = await cluster.start('a')
-    async function put(key: string): Promise<void> {
-      const store = node.store({ directory })
-      await store.put(key, 1)
-      await store.close()
-    }
-    await put('first')
-    await put('second')
-    const backup = readFiles()
-    rmSync(join(directory, '1.log'))
-    await put('repaired')
-    await put('restarted')
-    expect(cluster.lines('error', 'overrides')).toEqual([])
+  it('is reported in a directory of 1.x, where a backup was copied over it', async () => {
+    await run([1, 2])
+    await run([2])
 
-    restoreFiles(new Map([...readFiles(), ...backup]))
-    await node.store({ directory }).ready()
+    const { damage } = runToEnd(Disk.open(directory, false, { reader, isLogCommitted: true }))
 
-    expect(cluster.lines('error', 'overrides')).toEqual([expect.stringMatching(/3\.log overrides.*empty directory/)])
+    expect(damage?.message).toMatch(/2\.log overrides.*empty directory/)
   })
 
   it("is not damage in a member's directory, or after an interrupted compaction", async () => {

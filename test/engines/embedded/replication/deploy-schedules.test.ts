@@ -2,7 +2,6 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
-import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkMemberShutdown } from '../simulation/member-shutdown-checker.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
@@ -27,39 +26,10 @@ describe('random deploys', () => {
     expect(average('startedBesideBusy')).toBeGreaterThan(0.05)
   })
 
-  it.each([
-    ['nodes leave without handing over', { handsOver: false }],
-    ['a leader closes without waiting for its last writes', { seals: false }],
-    ['a node leads while its peers are busy', { awaitsPeers: false }],
-  ])('fail if %s', (_name, rules) => {
+  it('fail if nodes leave without handing over', () => {
     const check = (): void => {
-      for (let run = 0; run < DETECTION_RUNS; run++) checkDeploys({ seed: seed + run, durable: false, ...rules })
-    }
-    expect(check).toThrow(ScheduleError)
-  })
-})
-
-describe('random lifecycles', () => {
-  it.each([
-    ['without disks', { durable: false }],
-    ['with disks', { durable: true }],
-    ['with bad disks', { durable: true, diskFaults: true }],
-  ])('hand over or log every unmerged write %s', { timeout: 60_000 + RUNS * 1000 }, (_name, disks) => {
-    const reports = Array.from({ length: RUNS }, (_, run) => checkLifecycles({ seed: seed + run, ...disks }))
-    expect(reports.filter(({ leftUnmerged }) => leftUnmerged > 0).length).toBeGreaterThan(RUNS / 2)
-    expect(reports.filter(({ lost }) => lost > 0).length).toBeGreaterThan(RUNS / 10)
-  })
-
-  it('lose no write silently when a paused leaving node misses the election of an unknown node', () => {
-    expect(checkLifecycles({ seed: 11692, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
-  })
-
-  it.each([
-    ['nodes close without waiting for their merge', { seals: false }],
-    ['nodes do not log what they lose', { logs: false }],
-  ])('fail if %s', (_name, rules) => {
-    const check = (): void => {
-      for (let run = 0; run < DETECTION_RUNS; run++) checkLifecycles({ seed: seed + run, durable: false, ...rules })
+      for (let run = 0; run < DETECTION_RUNS; run++)
+        checkDeploys({ seed: seed + run, durable: false, handsOver: false })
     }
     expect(check).toThrow(ScheduleError)
   })

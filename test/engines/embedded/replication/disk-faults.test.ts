@@ -2,7 +2,7 @@ import { describe, expect, it } from 'vitest'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { listKeys, Scene } from './scene.ts'
 
-describe.each([undefined, ['a', 'b']])('a store without members, with the loader option %j,', (loader) => {
+describe.each([undefined, ['a', 'b']])('a store with automatic voters, and the loader option %j,', (loader) => {
   it.each([
     ['failDisk', 'loader'],
     ['failDisk', 'follower'],
@@ -19,7 +19,7 @@ describe.each([undefined, ['a', 'b']])('a store without members, with the loader
     scene.expectEqual()
   })
 
-  it('rejects writes while no disk works, and hands its data to an empty node', () => {
+  it("rejects writes while the only voter's disk has failed, and promotes an empty node after the repair", () => {
     const scene = new Scene({ others: ['a', 'b'], absent: ['b'], loader, durable: true })
     scene.put('a', 'before')
     scene.run(1000)
@@ -29,9 +29,11 @@ describe.each([undefined, ['a', 'b']])('a store without members, with the loader
     expect(scene.refusals).toEqual(['a ERR_STORE_DISK'])
 
     const { replica } = scene.simulation.start('b')
+    scene.run(2000)
+    scene.simulation.repairDisk(scene.process('a'))
     scene.put('b', 'after')
     scene.run(10_000)
-    expect(replica.role).toBe('loader')
+    expect(replica.hasVote).toBe(true)
     expect(listKeys({ replica })).toEqual(['before', 'after'])
     expect(scene.settlements).toEqual(['a', 'b'])
   })

@@ -1,6 +1,7 @@
-import type { ReplicaAction, ReplicaOptions } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
+import type { VoterOptions } from '../../../../src/engines/embedded/replication/raft/copy.ts'
 import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
 
 const STEP_MS = 250
@@ -8,14 +9,14 @@ const STEP_MS = 250
 type RequestOptions = Parameters<Replica['requests']['submit']>[2]
 type Sent = ReplicaMessage & { readonly to: string }
 
-export const OPTIONS: ReplicaOptions = {
-  ...{ self: 'a', client: 'a#1', incarnation: 1, loader: undefined, heartbeat: 1000, lease: 5000, durable: true },
+export const OPTIONS: VoterOptions = {
+  ...{ self: 'a', client: 'a#1', loader: undefined, heartbeat: 1000, lease: 5000, durable: true },
+  ...{ members: undefined, profile: { machine: 'a', user: 'a', program: 'app' }, openedAt: 0, isGuest: false },
   wallOffset: () => 0,
   bounds: { entries: 100, bytes: 1 << 20 },
   limits: { requests: 1000, requestBytes: 1 << 20, leases: 1000 },
   minComparedBytes: Number.POSITIVE_INFINITY,
-  reader: { read: () => ({ value: 1, shared: true }) },
-  trusts: () => true,
+  reader: { read: () => 1 },
 }
 
 /**

@@ -18,12 +18,12 @@ describe('random failovers', () => {
     expect(checked / RUNS).toBeGreaterThan(100)
   })
 
-  it('fail if a new loader does not expect its peers', () => {
-    const hideData: Mutation = {
-      tamper: (message) => (message.kind === 'hello' ? { ...message, hasData: false } : message),
+  it('fail if a loader claims that all nodes have its entries', () => {
+    const overstate: Mutation = {
+      tamper: (message) => (message.kind === 'append' ? { ...message, allIndex: 2 ** 40 } : message),
     }
     const check = (): void => {
-      for (let run = 0; run < DETECTION_RUNS; run++) checkFailover(seed + run, hideData)
+      for (let run = 0; run < DETECTION_RUNS; run++) checkFailover(seed + run, overstate)
     }
     expect(check).toThrow(ScheduleError)
   })

@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest'
-import type { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
@@ -28,8 +27,6 @@ describe('a loader that is often busy', () => {
     expect(scene.loader()).toBe(writer)
     expect(terms.size).toBe(2)
     expect(scene.settlements).toHaveLength(written)
-    expect(scene.conflicts).toEqual([])
-    expect(scene.sentMessages.filter(({ kind }) => kind === 'merge-part')).toEqual([])
     scene.expectEqual()
   })
 
@@ -63,7 +60,7 @@ describe('a snapshot transfer', () => {
 })
 
 describe('a leader that is leaving', () => {
-  it('completes one of several snapshot transfers well before the rest', () => {
+  it('keeps its vote until nodes that were still copying can do without it', () => {
     const joiners = ['b', 'c', 'd']
     const scene = new Scene({ others: ['a', ...joiners], absent: joiners, latency: 20 })
     for (let i = 0; i < 200; i++) scene.put('a', `key${i}`, 'x'.repeat(64 * 1024))
@@ -71,43 +68,13 @@ describe('a leader that is leaving', () => {
 
     const leader = scene.process('a')
     for (const name of joiners) scene.simulation.start(name)
-    for (let isDone = false; !isDone; scene.run(1)) {
-      scene.simulation.handle(leader, () => {
-        isDone = (leader.replica as OpenReplica).handOver(joiners)
-      })
-    }
+    while (leader.replica.successors.length === 0) scene.run(1)
+    scene.simulation.handle(leader, () => leader.replica.resign())
+    for (let ms = 0; ms < 10_000 && leader.replica.isHandingOver; ms++) scene.run(1)
+    scene.simulation.kill(leader)
+    scene.run(2000)
 
-    expect(joiners.filter((name) => scene.process(name).replica.ready)).toHaveLength(1)
-    expect(scene.sentMessages.filter(({ kind }) => kind === 'snapshot').length).toBeLessThan(400)
-  })
-
-  // A leaving node refuses new connections, so it may never reach the next leader.
-  it.each([
-    ['waits for the writes of a node that is also leaving', false, true],
-    ['does not wait for the writes of a node that is staying', true, false],
-  ])('%s', (_name, isStaying, hasWrites) => {
-    const scene = new Scene({ others: ['a', 'b', 'c'], latency: 20 })
-    const leader = scene.loader()
-    const replica = leader.replica as OpenReplica
-    const [isolated, successor] = scene.others(leader) as [SimulatedProcess, SimulatedProcess]
-    for (const { name } of [leader, successor]) scene.simulation.links.block(isolated.name, name)
-    scene.run(20_000)
-    for (let i = 0; i < 200; i++) scene.put(isolated.name, `key${i}`, 'x'.repeat(64 * 1024))
-    scene.run(1000)
-    scene.simulation.links.unblockAll()
-    while (!replica.isMerging) scene.run(1)
-
-    const handOver = () => {
-      for (let isDone = false; !isDone; scene.run(1)) {
-        scene.simulation.handle(leader, () => {
-          isDone = replica.handOver(isStaying ? replica.nodes : [successor.name])
-        })
-      }
-    }
-    handOver()
-    replica.isSealed = true
-    handOver()
-
-    expect(successor.replica.table.size).toBe(hasWrites ? 200 : 0)
+    expect(scene.loader().replica.table.size).toBe(200)
+    scene.expectEqual()
   })
 })

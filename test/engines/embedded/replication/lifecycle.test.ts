@@ -1,16 +1,16 @@
 import { describe, expect, it } from 'vitest'
 import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/embedded/lifecycle.ts'
-import type { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 /** A cluster whose loader is `a`. */
 class Cluster extends Scene {
   readonly errors: (string | undefined)[] = []
-  readonly leaving = new Set<string>()
+  /** The other processes of the application, which may not have opened the store. */
+  readonly siblings: string[] = []
 
-  constructor(followers: readonly string[], loader?: readonly string[]) {
-    super({ others: ['a', ...followers], absent: followers, latency: 20, loader })
+  constructor(followers: readonly string[]) {
+    super({ others: ['a', ...followers], absent: followers, latency: 20 })
     for (const name of followers) this.simulation.start(name)
     this.run(2000)
     this.put('a', 'shared')
@@ -20,41 +20,32 @@ class Cluster extends Scene {
   addLifecycle(process: SimulatedProcess): StoreLifecycle {
     const host: LifecycleHost = {
       name: 'carts',
-      options: { directory: undefined, members: undefined },
+      options: { directory: undefined },
       logger: { warn() {}, error: (_data: object, message?: string) => void this.errors.push(message) },
-      peers: { isStaying: (peer) => !this.leaving.has(peer), siblings: [] },
+      peers: { isStaying: () => true, siblings: this.siblings },
       changes: process.changes,
       openQuestions: () => [],
-      announceClose() {},
     }
     process.lifecycle = new StoreLifecycle(process.replica, host, this.simulation.clock(process))
     return process.lifecycle
   }
 
-  /** Runs until the node has left. `beforeClose` runs between the two phases. */
-  leave(name: string, deadlineMs = 25_000, beforeClose = (): void => {}): void {
+  /** Runs until the node has left. */
+  leave(name: string, deadlineMs = 25_000): void {
     const { simulation } = this
     const process = this.process(name)
     const lifecycle = this.addLifecycle(process)
     const endsAt = simulation.clock(process) + deadlineMs
-    this.leaving.add(name)
 
     for (let isDone = false; !isDone; this.run(20)) {
       simulation.handle(process, (now) => {
-        isDone = lifecycle.handOver(endsAt - now) === 'done' || now >= endsAt
+        lifecycle.handOver(endsAt - now)
+        isDone = !(lifecycle.has('copy') || lifecycle.has('successor')) || now >= endsAt
       })
     }
-    beforeClose()
-    simulation.handle(process, (now) => lifecycle.close(now, endsAt))
+    simulation.handle(process, (now) => lifecycle.close(now, 1000))
     while (process.alive) this.run(20)
     this.run(10_000)
-  }
-
-  isolate(name: string, keys: readonly string[]): void {
-    for (const other of this.others(this.process(name))) this.simulation.links.block(name, other.name)
-    this.run(2000)
-    for (const key of keys) this.put(name, key)
-    this.run(1000)
   }
 
   has(name: string, key: string): boolean {
@@ -72,89 +63,55 @@ it('a store passes through its phases in order', () => {
   for (let i = 0; i < 10_000; i++, cluster.run(0.1)) phases.add(lifecycle.phase)
   cluster.simulation.kill(cluster.process('a'))
   cluster.run(1000)
-  expect([...phases, lifecycle.phase]).toEqual(['opening', 'searching', 'catching-up', 'serving', 'serving'])
+  expect([...phases, lifecycle.phase]).toEqual(['opening', 'joining', 'serving', 'serving'])
 })
 
-describe('a node that leaves with unmerged writes', () => {
-  it('hands them over through a follower of a loader that it cannot reach', () => {
-    const cluster = new Cluster(['b', 'c'])
-    const { links } = cluster.simulation
-    cluster.isolate('c', ['theirs'])
-    // It has stepped down for a loader that disappeared before the merge.
-    Object.assign(cluster.process('c').replica.options, { openedAt: 5000 })
-    links.unblockAll()
-    while (cluster.process('c').replica.role !== 'joining') cluster.run(0.05)
-    links.mute('c', 'a')
-    cluster.run(200)
-    links.block('a', 'c')
-    cluster.run(200)
-    expect([cluster.has('a', 'theirs'), cluster.process('c').replica.role]).toEqual([false, 'joining'])
+describe('the only voter, when it leaves,', () => {
+  it('hands its data to a node that has just connected', () => {
+    const cluster = new Cluster([])
+    cluster.simulation.start('b')
+    while (cluster.process('a').replica.nodes.length === 0) cluster.run(0.05)
 
-    cluster.leave('c')
-    expect([cluster.has('a', 'theirs'), cluster.errors]).toEqual([true, []])
+    cluster.leave('a')
+
+    expect([cluster.loader()?.name, cluster.has('b', 'shared'), cluster.errors]).toEqual(['b', true, []])
   })
 
-  it.each(['a', 'b'])('logs them if it is cut off (%s)', (name) => {
-    const cluster = new Cluster(['b'])
-    cluster.isolate(name, ['x', 'y'])
-    cluster.leave(name)
-    expect(cluster.errors).toEqual([expect.stringContaining('has received its writes to 2 keys. They may be lost')])
-  })
-})
+  it('logs its keys if a blocked node has not taken its vote in time', () => {
+    const cluster = new Cluster([])
+    const successor = cluster.simulation.start('b')
+    while (cluster.process('a').replica.nodes.length === 0) cluster.run(0.05)
+    cluster.simulation.pause(successor)
 
-describe('the last node logs nothing', () => {
-  it('if it has not written since it was cut off', () => {
-    const cluster = new Cluster(['b'])
-    cluster.isolate('b', [])
-    cluster.leave('b')
-    expect(cluster.errors).toEqual([])
+    cluster.leave('a', 2000)
+
+    expect(cluster.errors).toEqual([expect.stringContaining('before b has taken its vote. Its 1 keys may be lost')])
   })
 
-  it('if the others have left', () => {
+  it('logs its keys if another process of the application never opens the store', () => {
+    const cluster = new Cluster([])
+    cluster.siblings.push('b')
+    cluster.leave('a', 2000)
+    expect(cluster.errors).toEqual([expect.stringContaining('before b has opened the store')])
+  })
+
+  it('logs nothing if the others have left', () => {
     const cluster = new Cluster(['b'])
     cluster.leave('a')
     cluster.put('b', 'later')
     cluster.leave('b')
-    expect(cluster.errors).toEqual([])
+    expect([cluster.settlements, cluster.errors]).toEqual([['a', 'b'], []])
   })
 })
 
-it("a merge that takes the whole deadline leaves time to confirm the loader's last writes", () => {
-  const cluster = new Cluster(['b', 'c'], ['a', 'b', 'c'])
-  const { simulation } = cluster
-  cluster.isolate('c', ['theirs'])
-  simulation.links.unblockAll()
-  while (!(cluster.process('a').replica as OpenReplica).isMerging) cluster.run(0.05)
-  simulation.pause(cluster.process('c'))
-  cluster.leaving.add('c')
+it('a voter that is cut off leaves without an error, because it has no write of its own', () => {
+  const cluster = new Cluster(['b', 'c'])
+  for (const other of ['b', 'c']) cluster.simulation.links.block('a', other)
+  cluster.run(2000)
+  cluster.put('a', 'cut off')
 
-  cluster.leave('a', 3000, () => {
-    simulation.links.mute('a', 'b')
-    simulation.at(300, () => simulation.links.unmuteAll())
-    cluster.put('a', 'last', 'last', 'local')
-  })
-  expect([cluster.has('b', 'last'), cluster.errors]).toEqual([true, []])
-})
+  cluster.leave('a')
 
-it('a loader whose successor leaves too waits for the slow merge of the node that stays', () => {
-  const cluster = new Cluster(['b', 'c'], ['a', 'b', 'c'])
-  const { simulation } = cluster
-  const [a, c] = [cluster.process('a'), cluster.process('c')]
-  cluster.isolate('c', [])
-  for (let i = 0; i < 200; i++, cluster.run(10)) cluster.put('c', `theirs${i}`)
-  simulation.links.unblockAll()
-  while (!(a.replica as OpenReplica).isMerging) cluster.run(0.05)
-
-  // The upload outlasts a lease, but never stalls for as long as one.
-  for (let ms = 0; ms < 8000; ms += 2000) {
-    simulation.at(ms, () => simulation.pause(c))
-    simulation.at(ms + 1999, () => simulation.resume(c))
-  }
-  cluster.leave('a', 25_000, () => {
-    simulation.links.mute('b', 'a')
-    simulation.at(300, () => simulation.links.unmuteAll())
-    cluster.put('a', 'last', 'last', 'local')
-    simulation.at(100, () => cluster.leaving.add('b'))
-  })
-  expect([cluster.has('c', 'last'), cluster.errors]).toEqual([true, []])
+  expect([cluster.settlements, cluster.errors]).toEqual([['a'], []])
+  expect([cluster.has('b', 'shared'), cluster.has('b', 'cut off')]).toEqual([true, false])
 })

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
-import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
+import type { CacheLimits } from '../../../../src/engines/embedded/replication/log/eviction.ts'
 import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
-import { Random } from '../../../support/random.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 const three = ['a', 'b', 'c']
+const CACHE: CacheLimits = { maxEntries: 1000, maxBytes: 1 << 20, isExempt: () => false }
 
 /** Also mirrors the table of the non-member `x` from its change events. */
 class MirrorScene extends Scene {
@@ -14,7 +14,7 @@ class MirrorScene extends Scene {
   override change({ name }: SimulatedProcess, { key, entry }: TableChange): void {
     if (name !== 'x') return
     if (entry === undefined) this.mirror.delete(key)
-    else this.mirror.set(key, entry.value)
+    else this.mirror.set(key, String(entry.bytes))
   }
 }
 
@@ -42,90 +42,45 @@ function reconnect(scene: Scene): void {
 }
 
 function valuesOf({ replica }: SimulatedProcess): Map<string, unknown> {
-  return new Map(replica.table.values().map(({ key, value }) => [key, value]))
+  return new Map(replica.table.values().map(({ key, bytes }) => [key, String(bytes)]))
 }
 
-/** Makes the leaders behave like those before 0.6.0. */
-const withoutAnnouncements = {
-  tamper: (message: ReplicaMessage) =>
-    message.kind === 'recover-reply' && message.incarnation === 0 ? undefined : message,
-}
-
-describe.each([[['a']], [three]])('after the members %j have lost their data, a non-member', (members) => {
-  const setup = { members, others: ['x'], loader: ['a'], compares: true, latency: 2, logEntries: 20 }
-
-  describe.each([
-    ['the same term', false],
-    ['a later term', true],
-  ])('that returns in %s', (_, isLater) => {
-    it.each([
-      ['shorter', 3],
-      ['equally long', 10],
-      ['longer', 15],
-      ['trimmed', 60],
-    ])('replaces its values and reports the changes if the new log is %s', (_length, count) => {
-      const scene = new MirrorScene(setup)
-      fill(scene, 'old', 10)
-      const before = scene.process('x').replica.table.lastApplied
-      isolate(scene)
-      restart(scene, members)
-      fill(scene, 'new', count)
-      const loader = scene.loader()
-      if (isLater) scene.simulation.handle(loader, () => loader.replica.startTerm(before.epoch))
-      scene.run(5000)
-
-      reconnect(scene)
-      scene.put('x', 'own')
-      scene.run(1000)
-
-      expect(valuesOf(scene.process('x'))).toEqual(valuesOf(loader))
-      expect(scene.mirror).toEqual(valuesOf(loader))
-      expect(scene.settlements.at(-1)).toBe('x')
-      expect(loader.replica.leaderTerm.epoch).toBeGreaterThan(before.epoch)
-    })
-  })
-
-  it('does not compare its table, although every client that it knows has written again', () => {
-    const scene = new Scene({ ...setup, others: ['w', 'x'] })
-    fill(scene, 'old', 10, 'w')
-    isolate(scene)
-    restart(scene, members)
-    fill(scene, 'new', 60, 'w')
-    scene.fullTransfers.length = 0
-
-    reconnect(scene)
-
-    expect(valuesOf(scene.process('x'))).toEqual(valuesOf(scene.loader()))
-    expect(scene.fullTransfers).toMatchObject([{ peer: 'x', reason: 'unrelated' }])
-  })
-
-  it('notices the reused term of a leader before 0.6.0', () => {
-    const scene = new Scene({ ...setup, mutation: withoutAnnouncements })
+describe.each([[['a']], [three]])('after the members %j have founded a store again, a non-member', (members) => {
+  function foundAgain(count: number, cache?: CacheLimits): MirrorScene {
+    const scene = new MirrorScene({ members, others: ['x'], compares: true, latency: 2, logEntries: 20, cache })
     fill(scene, 'old', 10)
     isolate(scene)
+    scene.simulation.founding.reset()
     restart(scene, members)
-    fill(scene, 'new', 10)
-
+    fill(scene, 'new', count)
     reconnect(scene)
+    return scene
+  }
 
-    expect(valuesOf(scene.process('x'))).toEqual(valuesOf(scene.loader()))
+  it.each([
+    ['shorter', 3],
+    ['equally long', 10],
+    ['longer', 15],
+    ['trimmed', 60],
+  ])('replaces the values of a cache, and reports the changes, if the new log is %s', (_length, count) => {
+    const scene = foundAgain(count, CACHE)
+    scene.put('x', 'own')
+    scene.run(1000)
+
+    const expected = valuesOf(scene.loader())
+    expect([expected.size, expected.get('k0')]).toEqual([count + 1, 'new'])
+    expect(valuesOf(scene.process('x'))).toEqual(expected)
+    expect(scene.mirror).toEqual(expected)
   })
 
-  it('that has had no announcement is recognized by one unknown client', () => {
-    const scene = new Scene({ ...setup, others: ['w', 'x'], mutation: withoutAnnouncements })
-    fill(scene, 'old', 10, 'w')
-    fill(scene, 'old', 1, 'a')
-    isolate(scene)
-    restart(scene, members)
-    fill(scene, 'new', 60, 'w')
-    const loader = scene.loader()
-    scene.simulation.handle(loader, () => loader.replica.startTerm(10))
-    scene.run(5000)
-    scene.fullTransfers.length = 0
+  it('keeps the values of any other store, and says why it is not ready', () => {
+    const scene = foundAgain(15)
+    const { replica } = scene.process('x')
 
-    reconnect(scene)
-
-    expect(scene.fullTransfers).toMatchObject([{ peer: 'x', reason: 'unrelated' }])
+    expect([...scene.mirror.values()]).toEqual(new Array(10).fill('old'))
+    expect(replica.ready).toBe(false)
+    expect(replica.missing).toContain('has another history of this store')
+    expect(scene.loader().replica.table.size).toBe(15)
   })
 })
 
@@ -175,28 +130,4 @@ it.each([
 
   expect(replica.ready).toBe(true)
   expect(replica.table.size).toBe(15)
-})
-
-it('all nodes converge in random schedules in which any number of members lose their data', { tags: ['long'] }, () => {
-  for (let seed = 1; seed <= 100; seed++) {
-    const random = new Random(seed)
-    const members = ['a', 'b', 'c', 'd', 'e'].slice(0, 1 + random.below(5))
-    const logEntries = random.chance(0.5) ? 5 : 100
-    const scene = new MirrorScene({ seed, members, others: ['w', 'x'], compares: random.chance(0.5), logEntries })
-    for (let round = 0; round < 5; round++) {
-      fill(scene, `round ${round}`, random.below(12), 'w')
-      if (random.chance(0.6)) isolate(scene)
-      else reconnect(scene)
-      const share = random.chance(0.5) ? 1 : 0.5
-      const restarted = members.filter(() => random.chance(share))
-      restart(scene, restarted)
-    }
-    fill(scene, 'last', random.below(12), 'w')
-
-    reconnect(scene)
-
-    const expected = valuesOf(scene.loader())
-    for (const process of scene.all) expect(valuesOf(process), `${process.name}, seed ${seed}`).toEqual(expected)
-    expect(scene.mirror, `seed ${seed}`).toEqual(expected)
-  }
 })

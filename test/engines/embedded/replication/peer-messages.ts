@@ -1,12 +1,23 @@
 // Builds what a `Driver` receives from the peers of its replica.
-import type { LogEntry, Operation, Write } from '../../../../src/engines/embedded/replication/log/log.ts'
-import type { Append, Appended, SnapshotPart } from '../../../../src/engines/embedded/replication/log/messages.ts'
+import type { VoterInfo } from '../../../../src/engines/embedded/replication/log/configuration.ts'
+import {
+  type LogEntry,
+  NO_VERSION,
+  type Operation,
+  type Write,
+} from '../../../../src/engines/embedded/replication/log/log.ts'
+import type {
+  Append,
+  Appended,
+  Hello,
+  SnapshotPart,
+} from '../../../../src/engines/embedded/replication/log/messages.ts'
 import { encode } from '../../../../src/erlang/term/index.ts'
-import { type RaftTerm, Version } from '../../../../src/store/engine/version.ts'
+import { type RaftTerm, termName, Version } from '../../../../src/store/engine/version.ts'
 
 /** Parses the notation of the scenarios, such as `2b`. */
 export function term(text: string): RaftTerm {
-  return { epoch: Number.parseInt(text, 10), loader: text.replace(/^\d+|:.*/g, '') }
+  return { epoch: Number.parseInt(text, 10), loader: termName(`${text.replace(/^\d+|:.*/g, '')}#1`, 0) }
 }
 
 /** Parses the notation of the scenarios, such as `2b:5`. */
@@ -26,20 +37,40 @@ export function entries(...versions: string[]): LogEntry[] {
   }))
 }
 
+export const STORE_ID = 'store'
+
+/** The first process of a node, whose copy is named after it. */
+export function voter(name: string, more: Partial<VoterInfo> = {}): VoterInfo {
+  return { name, copy: name, client: `${name}#1`, incarnation: 0, machine: name, isDurable: true, ...more }
+}
+
+/** The hello of {@link voter}. */
+export function hello(peer: string, more: Partial<Hello> = {}): Hello {
+  return {
+    kind: 'hello',
+    ...{ loader: undefined, client: `${peer}#1`, isLeader: false, wantsReply: false },
+    ...{ storeId: STORE_ID, replaces: [], ids: [peer], incarnation: 0, predecessors: [] },
+    ...{ isEligible: true, isLeaving: false, isDurable: true, openedAt: 0 },
+    profile: { machine: peer, user: peer, program: 'app' },
+    ...{ committed: NO_VERSION, lastPersistent: NO_VERSION, history: undefined },
+    ...more,
+  }
+}
+
 export function append(inTerm: string, previous: string, more: Partial<Append> = {}): Append {
-  const head = { commitIndex: 2, allIndex: 0, sentAt: 0, acceptsWrites: true, unanimous: false }
+  const head = { commitIndex: 2, allIndex: 0, sentAt: 0, acceptsWrites: true }
   const termStart = inTerm === '1b' ? 1 : 4
   return { kind: 'append', term: term(inTerm), previous: at(previous), entries: [], termStart, ...head, ...more }
 }
 
 export function appended(matchIndex: number, sentAt: number, more: Partial<Appended> = {}): Appended {
-  const sender = { term: term('2a'), currentTerm: term('2a'), recovered: true, incarnation: 1 }
+  const sender = { term: term('2a'), currentTerm: term('2a'), isStoring: true, isResponsive: true }
   return { kind: 'appended', matchIndex, hint: matchIndex, sentAt, ...sender, ...more }
 }
 
 export function snapshot(inTerm: string, lastIncluded: string, more: Partial<SnapshotPart> = {}): SnapshotPart {
   const part = { id: 1, index: 0, lastIncluded: at(lastIncluded), entries: [], last: { vector: [], sessions: [] } }
-  return { kind: 'snapshot', term: term(inTerm), joinId: 0, ...part, ...more }
+  return { kind: 'snapshot', term: term(inTerm), ...part, ...more }
 }
 
 export function put(key: string, more: Partial<Write> = {}): Operation {

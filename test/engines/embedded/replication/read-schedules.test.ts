@@ -11,11 +11,11 @@ const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 30)
 /** A broken protocol must be detected within this number of schedules. */
 const DETECTION_RUNS = 400
 
-type Kind = [string, Omit<ReadScheduleOptions, 'seed'>]
+type Kind = [string, Omit<ReadScheduleOptions, 'seed' | 'hasMembers'>]
 
 function countReads(runs: number, options: Kind[1]): number {
   let reads = 0
-  for (let run = 0; run < runs; run++) reads += checkReads({ ...options, seed: seed + run })
+  for (let run = 0; run < runs; run++) reads += checkReads({ ...options, seed: seed + run, hasMembers: run % 2 === 0 })
   return reads
 }
 
@@ -26,11 +26,11 @@ function lowerIndex(message: ReplicaMessage): ReplicaMessage {
 }
 
 describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 }, () => {
-  it('are linearizable', () => {
+  it('are linearizable, with and without members', () => {
     expect(countReads(RUNS, {}) / RUNS).toBeGreaterThan(5)
   })
 
-  it('include every acknowledged write on the default store, however many nodes pause', () => {
+  it('include every acknowledged write, however many nodes pause', () => {
     for (let run = 0; run < RUNS; run++) {
       expect(() => checkPauses({ seed: seed + run, durable: run % 2 === 0, reads: true })).not.toThrow()
     }

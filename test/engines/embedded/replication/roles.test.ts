@@ -13,13 +13,13 @@ const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
 const DETECTION_RUNS = 100
 
 describe.each([
-  { title: 'with members', voters: true },
-  { title: 'without members', voters: false },
-])('locks, leaders and singletons $title', ({ voters }) => {
+  { title: 'with members', hasMembers: true },
+  { title: 'with automatic voters', hasMembers: false },
+])('locks, leaders and singletons $title', ({ hasMembers }) => {
   it('have one holder in random schedules', { timeout: 60_000 + RUNS * 3000 }, () => {
     const seen = { granted: 0, lost: 0, accepted: 0, refused: 0 }
     for (let run = 0; run < RUNS; run++) {
-      const report = checkRoles({ voters, seed: seed + run })
+      const report = checkRoles({ hasMembers, seed: seed + run })
       for (const name of Object.keys(seen) as (keyof typeof seen)[]) seen[name] += report[name]
     }
     // Schedules in which nothing happens would prove nothing.
@@ -32,20 +32,23 @@ describe.each([
   it.each([
     { fault: 'killed', loader: false, time: 100 },
     { fault: 'killed', loader: true, time: 100 },
-    { fault: 'frozen', loader: false, time: voters ? 10_000 : 6000 },
-    { fault: 'frozen', loader: true, time: voters ? 10_000 : 6000 },
+    { fault: 'frozen', loader: false, time: 10_000 },
+    // The revocation delay starts again after the election, because the new loader has seen no renewal.
+    { fault: 'frozen', loader: true, time: 15_000 },
   ])('are taken over within $time ms when their holder is $fault (loader: $loader)', ({ fault, loader, time }) => {
     for (let run = 0; run < 20; run++) {
-      const taken = takeover({ voters, seed: seed + run }, fault, loader)
+      const taken = takeover({ hasMembers, seed: seed + run }, fault, loader)
       expect(taken).toBeLessThan(time)
     }
   })
 })
 
 describe.each([
-  { title: 'the loader', isLoader: true },
-  { title: 'a follower', isLoader: false },
-])('with members, $title that holds a lock', ({ isLoader }) => {
+  { title: 'with members, the loader', hasMembers: true, isLoader: true },
+  { title: 'with members, a follower', hasMembers: true, isLoader: false },
+  { title: 'with automatic voters, the loader', hasMembers: false, isLoader: true },
+  { title: 'with automatic voters, a follower', hasMembers: false, isLoader: false },
+])('$title that holds a lock', ({ hasMembers, isLoader }) => {
   const faults: [string, (links: SimulatedLinks, holder: string, other: string) => void][] = [
     ['its connections are reset', (links, holder, other) => links.block(holder, other)],
     ['its messages are lost', (links, holder, other) => links.mute(holder, other)],
@@ -60,7 +63,7 @@ describe.each([
 
   it.each(faults)('is told before its successor starts when %s', (_title, fault) => {
     for (let run = 0; run < 5; run++) {
-      const { events, holder, simulation } = lockScene({ voters: true, seed: seed + run }, isLoader)
+      const { events, holder, simulation } = lockScene({ hasMembers, seed: seed + run }, isLoader)
       for (const other of simulation.processes.keys())
         if (other !== holder.name) fault(simulation.links, holder.name, other)
       simulation.run(simulation.now + 15_000)
@@ -70,7 +73,7 @@ describe.each([
 
   it('keeps it when another node, which may be the loader, freezes', () => {
     for (let run = 0; run < 10; run++) {
-      const { events, holder, simulation } = lockScene({ voters: true, seed: seed + run }, isLoader)
+      const { events, holder, simulation } = lockScene({ hasMembers, seed: seed + run }, isLoader)
       const others = [...simulation.processes.values()].filter((process) => process !== holder)
       simulation.pause(others.find(({ replica }) => replica.acceptsWrites) ?? (others[0] as SimulatedProcess))
       simulation.run(simulation.now + 20_000)
@@ -79,7 +82,7 @@ describe.each([
   })
 })
 
-it('no second singleton starts after the loader was frozen, even without members', () => {
+it('no second singleton starts after the loader was frozen', () => {
   const singleton = ['singleton', 'x'] as const
   for (let run = 0; run < 60; run++) {
     const names = ['a', 'b', 'c', 'd']
@@ -117,10 +120,6 @@ it('no second singleton starts after the loader was frozen, even without members
   }
 })
 
-it('a holder keeps its queue position when its rejected write is retried', () => {
-  for (const seed of [265, 1375, 1598]) expect(checkRoles({ voters: true, basicFaults: true, seed }).overlap).toBe(0)
-})
-
 it('a delayed write with a stale fence has no effect once the floor of its session has passed it', () => {
   const options = { seed, names: ['a'], members: undefined, loader: undefined, durable: false, logEntries: 100 }
   const fail = (message: string): never => expect.unreachable(message)
@@ -141,14 +140,14 @@ it('a delayed write with a stale fence has no effect once the floor of its sessi
 })
 
 /** Four nodes: one holds a lock, and three wait for it. */
-function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
+function lockScene({ seed, hasMembers }: RoleScheduleOptions, ofLoader: boolean) {
   const names = ['a', 'b', 'c', 'd']
   const events: string[] = []
   const cluster = new RoleCluster(
     {
       seed,
       names,
-      members: voters ? names.slice(0, 3) : undefined,
+      members: hasMembers ? names.slice(0, 3) : undefined,
       loader: undefined,
       durable: false,
       latency: 2,
@@ -177,7 +176,7 @@ function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
 }
 
 it("a failover takes one more election slot if the first candidate lacks the killed loader's last entry", () => {
-  const { events, holder, simulation } = lockScene({ voters: true, seed }, true)
+  const { events, holder, simulation } = lockScene({ hasMembers: true, seed }, true)
   const [first, second] = [...simulation.processes.values()].filter((process) => process !== holder)
   if (first === undefined || second === undefined) return expect.unreachable('there are three members')
   simulation.links.mute(holder.name, first.name)
@@ -232,7 +231,7 @@ describe('a broken protocol', () => {
     let found: unknown
     for (let run = 0; run < DETECTION_RUNS && found === undefined; run++) {
       try {
-        checkRoles({ voters: true, mutation, seed: seed + run })
+        checkRoles({ hasMembers: false, mutation, seed: seed + run })
       } catch (error) {
         found = error
       }

@@ -9,7 +9,7 @@ it.each([
 ])('playing a scenario replaces %s output, and keeps the script', (_name, output) => {
   const script = '# A new node\n\n> start a\n> state\n'
 
-  expect(play(script + output)).toBe(`${script}  a: alone term=0 last=0 commit=0 {}\n`)
+  expect(play(script + output)).toBe(`${script}  a: leaderless term=0 last=0 commit=0 {}\n`)
 })
 
 it.each([
@@ -17,6 +17,8 @@ it.each([
   ['> start b size=3', 'unknown option size'],
   ['> write b x=1', 'b is not running'],
   ['> deliver a b', 'no message from a to b is held'],
+  ['> prove a b', 'a is still running'],
+  ['> inherit a b', 'b has no free directory'],
   ['state', 'a line must be a comment, a command or indented output'],
 ])('a scenario fails at the line "%s"', (line, reason) => {
   expect(() => play(`> start a\n${line}`)).toThrow(`line 2 (${line}): ${reason}`)

@@ -5,7 +5,7 @@ import { expect, it } from 'vitest'
 import { getOrAdd } from '../../../../src/base/maps.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import { encode } from '../../../../src/erlang/term/index.ts'
-import { describeLog, describeState } from '../simulation/notation.ts'
+import { describeLog, describeState, describeVoters } from '../simulation/notation.ts'
 import { ScriptedCluster } from '../simulation/scripted-cluster.ts'
 import type { ScriptedNode } from '../simulation/scripted-node.ts'
 import { SimulatedDisk } from '../simulation/simulated-disk.ts'
@@ -79,6 +79,15 @@ class Script {
       case 'crash':
         for (const name of names) cluster.crash(name)
         return
+      case 'prove':
+        return eachPair((ended, told) => this.#prove(ended, told))
+      case 'inherit':
+        return this.#inherit(first, second ?? '')
+      case 'recover':
+        return eachNode(({ replica }) => replica.recover(cluster.now))
+      case 'lose-disk':
+        for (const name of names) this.#disks.delete(name)
+        return
       case 'pause':
       case 'resume':
         for (const name of names) cluster.node(name).isPaused = command === 'pause'
@@ -113,6 +122,8 @@ class Script {
         return this.#print(names, describeState)
       case 'log':
         return this.#print(names, describeLog)
+      case 'voters':
+        return this.#print(names, describeVoters)
       default:
         throw new Error('unknown command')
     }
@@ -120,8 +131,17 @@ class Script {
 
   #start(names: readonly string[], words: readonly string[]): void {
     const given = Object.fromEntries(words.map((word) => [word.split('=')[0], word.split('=')[1] ?? '']))
-    const { compare, disk, loader, log = '100', members, ...unknown } = given as Record<string, string | undefined>
+    const {
+      compare,
+      disk,
+      founder,
+      loader,
+      log = '100',
+      members,
+      ...unknown
+    } = given as Record<string, string | undefined>
     if (Object.keys(unknown).length > 0) throw new Error(`unknown option ${Object.keys(unknown)}`)
+    if (founder !== undefined) this.#cluster.founding.reset()
 
     for (const name of names) {
       const life = (this.#lives.get(name) ?? 0) + 1
@@ -135,6 +155,25 @@ class Script {
         life,
       })
     }
+  }
+
+  #prove(ended: string, told: string): void {
+    const cluster = this.#cluster
+    if (cluster.nodes.has(ended)) throw new Error(`${ended} is still running`)
+    const client = `${ended}#${this.#lives.get(ended)}`
+    if (cluster.nodes.has(told)) cluster.turn(told, ({ replica }) => replica.peerExited(ended, client, cluster.now))
+  }
+
+  /** Takes the replica's steps of an inheritance, between which `Siblings` would retire the directory. */
+  #inherit(heir: string, owner: string): void {
+    const saved = this.#disks.get(owner)?.load()
+    if (saved === undefined || this.#cluster.nodes.has(owner)) throw new Error(`${owner} has no free directory`)
+    this.#disks.delete(owner)
+
+    this.#cluster.turn(heir, ({ replica }) => {
+      const { client, ids = [] } = replica.copyOf(saved) ?? {}
+      replica.inherit(saved, () => replica.addCopyIds(ids, client, () => {}))
+    })
   }
 
   #write(node: ScriptedNode, words: readonly string[]): void {

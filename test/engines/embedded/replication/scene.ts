@@ -2,8 +2,8 @@ import { expect } from 'vitest'
 import type { FullTransfer } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/side-size.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/embedded/replication/log/table.ts'
+import { withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/size-records.ts'
+import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
 import { StoreSimulation } from '../simulation/store-simulation.ts'
@@ -20,11 +20,11 @@ export class Scene implements SimulationObserver {
   readonly settlements: string[] = []
   readonly granted: { readonly node: string; readonly verdict: LeaseVerdict }[] = []
   readonly lost: string[] = []
-  readonly conflicts: TableConflict[] = []
   readonly sentMessages: ReplicaMessage[] = []
   readonly fullTransfers: FullTransfer[] = []
-  /** The members that have discarded committed entries. */
-  readonly rewinds: string[] = []
+  /** The nodes that have given up their history, and those that have stopped instead. */
+  readonly yields: string[] = []
+  readonly splits: string[] = []
 
   constructor({
     members,
@@ -80,9 +80,6 @@ export class Scene implements SimulationObserver {
 
   applied(): void {}
   change(_process: SimulatedProcess, _change: TableChange): void {}
-  conflict(_process: SimulatedProcess, conflict: TableConflict): void {
-    this.conflicts.push(conflict)
-  }
   settled(process: SimulatedProcess, _request: number, _outcome: Outcome): void {
     this.settlements.push(process.name)
   }
@@ -100,8 +97,11 @@ export class Scene implements SimulationObserver {
     this.sentMessages.push(message)
   }
   down(): void {}
-  rewound(process: SimulatedProcess): void {
-    this.rewinds.push(process.name)
+  yielded(process: SimulatedProcess): void {
+    this.yields.push(process.name)
+  }
+  split(process: SimulatedProcess): void {
+    this.splits.push(process.name)
   }
   fullTransfer(_process: SimulatedProcess, transfer: FullTransfer): void {
     this.fullTransfers.push(transfer)

@@ -8,23 +8,21 @@ const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 10)
 
 describe('a service', () => {
   it.each([
-    { title: 'with members', voters: true },
-    { title: 'without members', voters: false },
+    { title: 'with members', hasMembers: true },
+    { title: 'with automatic voters', hasMembers: false },
   ])(
     'does each call once, and loses none, in random schedules $title',
     { timeout: 60_000 + RUNS * 3000 },
-    async ({ voters }) => {
-      const seen = { answered: 0, instances: 0, merged: 0 }
+    async ({ hasMembers }) => {
+      const seen = { answered: 0, instances: 0 }
       for (let run = 0; run < RUNS; run++) {
-        const report = await checkService({ voters, seed: seed + run })
+        const report = await checkService({ hasMembers, seed: seed + run })
         seen.answered += report.answered
-        seen.merged += report.merged
         seen.instances += report.instances
       }
       // Schedules in which nothing happens would prove nothing.
       expect(seen.answered / RUNS).toBeGreaterThan(100)
       expect(seen.instances / RUNS).toBeGreaterThan(2)
-      if (!voters) expect(seen.merged).toBeGreaterThan(0)
     },
   )
 })

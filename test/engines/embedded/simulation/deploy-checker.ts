@@ -15,12 +15,6 @@ export interface DeployOptions {
   readonly members?: readonly string[]
   /** Whether leaving nodes wait for a successor. Default true. */
   readonly handsOver?: boolean
-  /** Whether a closing leader waits for the confirmation of its last writes. Default true. */
-  readonly seals?: boolean
-  /** Whether nodes wait for silent peers before they lead. Default true. */
-  readonly awaitsPeers?: boolean
-  /** Whether nodes log the writes that they cannot hand over. Default true. */
-  readonly logs?: boolean
 }
 
 /** Shows whether enough has happened in a schedule to prove something. */
@@ -33,18 +27,18 @@ export interface DeployReport {
 }
 
 /** Each value fills a part of a snapshot, so that a copy takes several round trips. */
-export const LARGE_VALUE = Buffer.alloc(64 * 1024)
+const LARGE_VALUE = Buffer.alloc(64 * 1024)
 const SMALL_VALUE = Buffer.from('v')
 const INITIAL_KEYS = 60
 const POLL_MS = 20
-/** Longer than a lease, and shorter than the wait for silent peers. */
+/** Longer than a lease. */
 const MAX_BUSY_MS = 6_500
 
 /** A sequence of steps. It yields the milliseconds to wait before the next one. */
-export type Script = Generator<number, void, undefined>
+type Script = Generator<number, void, undefined>
 
 /**
- * Runs random deploys of a store without members while clients write and processes block their event loops. Nodes join
+ * Runs random deploys of a store while clients write and processes block their event loops. Nodes join
  * and leave while copies are running, with and without a readiness probe. The network is slow but never partitioned.
  *
  * It checks that no acknowledged write is lost or logged as lost, and that no node is ever ready without the data from
@@ -65,15 +59,11 @@ export class Deploys implements SimulationObserver {
   readonly #pending = new Map<string, string>()
   protected readonly acknowledged = new Set<string>()
   readonly #mustBeOnDisk = new Set<string>()
-  protected readonly errors = new Map<SimulatedProcess, string>()
-  /** Nodes whose handover overlapped a pause or a stalled disk. They may time out and log that, but must still lose nothing. */
+  readonly #errors = new Map<SimulatedProcess, string>()
+  /** Nodes whose handover overlapped a pause or a bad disk. They may time out and log that, but must still lose nothing. */
   readonly #delayed = new Set<string>()
   readonly #leaving = new Set<string>()
   protected readonly shutdowns: SimulatedShutdowns
-  /** `a b`: a has sent b a message. */
-  readonly #introductions = new Set<string>()
-  /** `a b`: when a last pinged b. */
-  readonly #pingedAt = new Map<string, number>()
   #started = 0
   #writes = 0
   #isFilled = false
@@ -84,16 +74,11 @@ export class Deploys implements SimulationObserver {
   constructor(options: DeployOptions) {
     this.#options = options
     this.random = new Random(options.seed ^ 0x2545f491)
-    const { awaitsPeers = true, durable, seed } = options
-    const sources = (name: string) => ({
-      awaitsPeers: (since: number) =>
-        awaitsPeers && this.simulation.processes.get(name)?.lifecycle?.awaitsPeers(since) === true,
-      awaitsDirectories: () => false,
-    })
+    const { durable, seed } = options
     const compares = seed % 2 === 0
     const [latency, logEntries] = [this.random.pick([5, 50, 300]), 20]
     const cluster = { names: [], members: this.#options.members, loader: undefined }
-    this.simulation = new StoreSimulation({ ...cluster, seed, durable, latency, logEntries, sources, compares }, this)
+    this.simulation = new StoreSimulation({ ...cluster, seed, durable, latency, logEntries, compares }, this)
     this.shutdowns = new SimulatedShutdowns(this.simulation)
   }
 
@@ -101,20 +86,35 @@ export class Deploys implements SimulationObserver {
     const simulation = this.simulation
     this.#spawn(this.#deploys())
     while (!this.#isDone) {
-      simulation.run(simulation.now + 1000)
-      if (simulation.now > 600_000) this.#fail('the deploys do not finish')
+      this.#operate(1)
+      if (simulation.now > 600_000) this.#fail(`the deploys do not finish: ${this.#running[0]?.replica.missing}`)
     }
-    simulation.run(simulation.now + 20_000)
+    this.#operate(this.#options.diskFaults ? 60 : 20)
 
-    for (const { lifecycle, name, replica } of this.running) {
+    for (const { lifecycle, name, replica } of this.#running) {
       if (!replica.ready || lifecycle?.phase !== 'serving') this.#fail(`${name} is not ready after the deploys`)
       const lost = [...this.acknowledged].filter((key) => replica.table.read(key) === undefined)
       if (lost.length > 0) this.#fail(`${name} lacks ${lost.length} acknowledged writes, such as ${lost[0]}`)
     }
-    for (const [{ name }, error] of this.errors) {
+    for (const [{ name }, error] of this.#errors) {
       if (!this.#delayed.has(name)) this.#fail(`${name} has lost nothing, but logs: ${error}`)
     }
     return { ...this.#report, acknowledged: this.acknowledged.size }
+  }
+
+  /** Without working disks, a node has to leave with its vote. The operator then starts the old nodes again. */
+  #operate(seconds: number): void {
+    const simulation = this.simulation
+    for (let second = 0; second < seconds; second++) {
+      simulation.run(simulation.now + 1000)
+      if (!this.#options.diskFaults || !this.#running.every(({ replica }) => replica.isLeaderlessFor(10_000))) continue
+
+      simulation.links.unblockAll()
+      for (const name of [...this.#leaving].filter((each) => !simulation.processes.has(each))) {
+        this.#leaving.delete(name)
+        simulation.start(name)
+      }
+    }
   }
 
   *#deploys(): Script {
@@ -122,47 +122,47 @@ export class Deploys implements SimulationObserver {
     const first = Array.from({ length: random.pick([1, 1, 2, 3]) }, () => this.start())
     yield 3000
     for (let i = 0; i < INITIAL_KEYS; i++) this.put(random.pick(first), `initial${i}`, LARGE_VALUE)
-    yield* this.until(() => first.every(({ replica }) => replica.table.size === INITIAL_KEYS))
+    yield* this.#until(() => first.every(({ replica }) => replica.table.size === INITIAL_KEYS))
     this.#isFilled = true
     this.#spawn(this.#client())
-    const onFault = ({ diskStall }: SimulatedProcess): void => diskStall && this.#delayLeavingNodes()
+    const onFault = (): void => this.#delayLeavingNodes()
     if (this.#options.diskFaults) breakDisks(this.simulation, () => this.#isDone, onFault)
 
-    for (let round = 0; round < 2; round++) yield* this.round()
+    for (let round = 0; round < 2; round++) yield* this.#round()
     this.#isDone = true
   }
 
-  protected *round(): Script {
+  *#round(): Script {
     const random = this.random
-    const replaced = this.running
+    const replaced = this.#running
     const old = [...replaced]
     const hasProbe = random.chance(0.4)
     // One at a time is a rolling update. All at once is a blue/green deploy.
     const batchSize = 1 + random.below(old.length)
     while (old.length > 0) {
       const batch = old.splice(0, batchSize)
-      yield* this.replace(batch, hasProbe)
-      if (random.chance(0.5)) yield* this.until(() => batch.every(({ alive }) => !alive))
+      yield* this.#replace(batch, hasProbe)
+      if (random.chance(0.5)) yield* this.#until(() => batch.every(({ alive }) => !alive))
     }
 
-    yield* this.until(() => replaced.every(({ alive }) => !alive))
+    yield* this.#until(() => replaced.every(({ alive }) => !alive))
   }
 
-  protected *replace(batch: readonly SimulatedProcess[], hasProbe: boolean): Script {
+  *#replace(batch: readonly SimulatedProcess[], hasProbe: boolean): Script {
     const random = this.random
     // A process can only hand over to nodes that connect before it leaves, so the data must be on a node that stays.
-    yield* this.until(() => this.running.some(({ name, replica }) => !this.#leaving.has(name) && replica.ready))
+    yield* this.#until(() => this.#running.some(({ name, replica }) => !this.#leaving.has(name) && replica.ready))
     this.#maybeBlock()
-    if (this.running.every(({ paused }) => paused)) this.#report.startedBesideBusy++
+    if (this.#running.every(({ paused }) => paused)) this.#report.startedBesideBusy++
 
     const fresh = batch.map(() => this.start())
     const isConnected = (process: SimulatedProcess): boolean =>
       batch.every(({ replica }) => replica.peers.has(process.name))
-    yield* this.until(() => fresh.every((process) => (hasProbe ? this.#probe(process) : isConnected(process))))
+    yield* this.#until(() => fresh.every((process) => (hasProbe ? this.#probe(process) : isConnected(process))))
 
     for (const process of batch) {
       this.#maybeBlock()
-      this.leave(process)
+      this.#leave(process)
       yield random.next() ** 3 * 500
     }
   }
@@ -179,21 +179,22 @@ export class Deploys implements SimulationObserver {
     return isReady
   }
 
-  protected leave(process: SimulatedProcess, deadlineMs?: number): void {
-    if (this.running.some(({ diskStall, paused }) => paused || diskStall)) this.#delayed.add(process.name)
+  #leave(process: SimulatedProcess): void {
+    if (this.#running.some(({ diskFailed, diskStall, paused }) => paused || diskFailed || diskStall))
+      this.#delayed.add(process.name)
     const someTime = (): number => this.random.next() ** 3 * 1000
     this.simulation.handle(process, () => {
       this.#leaving.add(process.name)
-      if (this.running.some((other) => other.replica.role === 'joining')) this.#report.leftDuringCopy++
+      if (this.#running.some((other) => !other.replica.ready)) this.#report.leftDuringCopy++
       const callsEndAt = this.simulation.now + someTime()
       const has = (kind: string): boolean => kind === 'call' && this.simulation.now < callsEndAt
-      this.shutdowns.leave(process, { has }, { ...this.#options, deadlineMs, rolesMs: someTime() })
+      this.shutdowns.leave(process, { has }, { ...this.#options, rolesMs: someTime() })
     })
   }
 
   *#client(): Script {
     while (!this.#isDone) {
-      const process = this.random.pick(this.running)
+      const process = this.random.pick(this.#running)
       if (!process.paused) this.put(process, `key${this.#writes++}`, SMALL_VALUE)
       yield this.random.next() * 120
     }
@@ -211,7 +212,7 @@ export class Deploys implements SimulationObserver {
     const simulation = this.simulation
     if (simulation.now < this.#calmUntil || !this.random.chance(0.3)) return
 
-    const process = this.random.pick(this.running)
+    const process = this.random.pick(this.#running)
     const busyMs = this.random.next() * MAX_BUSY_MS
     this.#calmUntil = simulation.now + busyMs + 3000
     this.#delayLeavingNodes()
@@ -220,48 +221,27 @@ export class Deploys implements SimulationObserver {
   }
 
   #delayLeavingNodes(): void {
-    for (const { name } of this.running) if (this.#leaving.has(name)) this.#delayed.add(name)
+    for (const { name } of this.#running) if (this.#leaving.has(name)) this.#delayed.add(name)
   }
 
   started(process: SimulatedProcess): void {
-    const { logs = true } = this.#options
     const now = this.simulation.clock(process)
     const error = (_data: object, message?: string): void => {
-      if (logs) this.errors.set(process, message as string)
+      this.#errors.set(process, message as string)
     }
     const host: LifecycleHost = {
       name: 'simulated',
-      options: { directory: undefined, members: this.#options.members },
+      options: { directory: undefined },
       logger: { warn() {}, error },
       peers: { isStaying: (peer) => this.shutdowns.isStaying(process.name, peer), siblings: [] },
       changes: process.changes,
-      openQuestions: this.#silentPeersOf(process.name),
-      announceClose() {},
+      openQuestions: () => [],
     }
     process.lifecycle = new StoreLifecycle(process.replica, host, now)
     process.lifecycle.opened(now)
   }
 
-  /**
-   * A peer is silent until it has answered a ping that followed this node's hello. Busy nodes accept connections, and
-   * nodes that are leaving or cut off refuse them.
-   */
-  #silentPeersOf(name: string): LifecycleHost['openQuestions'] {
-    const { links, processes } = this.simulation
-    const answered = new Set<string>()
-    return (since) => {
-      const silent = [...processes.keys()].filter((peer) => links.isUp(name, peer) && !answered.has(`${peer} ${since}`))
-      for (const peer of silent.filter((peer) => this.#introductions.has(`${name} ${peer}`))) {
-        const ping = `${name} ${peer}`
-        if ((this.#pingedAt.get(ping) ?? 0) + POLL_MS > this.simulation.now) continue
-        this.#pingedAt.set(ping, this.simulation.now)
-        this.simulation.ping(name, peer, undefined, () => answered.add(`${peer} ${since}`))
-      }
-      return silent.map((subject) => ({ kind: 'greeting', subject }))
-    }
-  }
-
-  protected get running(): SimulatedProcess[] {
+  get #running(): SimulatedProcess[] {
     return [...this.simulation.processes.values()]
   }
 
@@ -270,7 +250,7 @@ export class Deploys implements SimulationObserver {
     if (!done) this.simulation.at(value, () => this.#spawn(script))
   }
 
-  protected *until(isMet: () => boolean): Script {
+  *#until(isMet: () => boolean): Script {
     while (!isMet()) yield POLL_MS
   }
 
@@ -286,13 +266,9 @@ export class Deploys implements SimulationObserver {
     if (replica.table.size < INITIAL_KEYS) this.#fail(`${name} leads without the data`)
   }
 
-  sent({ name }: SimulatedProcess, to: string): void {
-    this.#introductions.add(`${name} ${to}`)
-  }
-
   applied(): void {}
   change(): void {}
-  conflict(): void {}
+  sent(): void {}
   refused(): void {}
   lease(): void {}
   leaseLost(): void {}

@@ -1,5 +1,4 @@
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import { Random } from '../../../support/random.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
@@ -10,9 +9,8 @@ const STARTUP_MS = 10_000
 const WRITES_MS = 12_000
 
 /**
- * Kills or pauses the loader of a store without members, and then writes on all nodes. Checks that each acknowledged
- * write is on a majority of the other nodes, or on all of them, as its durability says. Returns the number of writes
- * that it has checked.
+ * Kills or pauses a store's loader, and then writes on all nodes. Checks that each acknowledged write is on at least two
+ * nodes, or on all of those that are running, as its durability says. Returns the number of writes that it has checked.
  *
  * @throws ScheduleError
  */
@@ -25,8 +23,8 @@ class Failover implements SimulationObserver {
   readonly #random: Random
   readonly #simulation: StoreSimulation
   readonly #durabilities = new Map<string, Durability>()
-  /** Nodes that have been faulted, or have merged or copied the store, and so may lack an acknowledged write. */
-  readonly #excused = new Set<string>()
+  /** The killed or paused loader, which may lack an acknowledged write. */
+  #victim: SimulatedProcess | undefined
   #checked = 0
 
   constructor(seed: number, mutation: Mutation | undefined) {
@@ -43,7 +41,6 @@ class Failover implements SimulationObserver {
     const [random, simulation] = [this.#random, this.#simulation]
     const processes = simulation.options.names.map((name) => simulation.start(name))
     simulation.run(STARTUP_MS)
-    this.#excused.clear()
     this.#fault(processes.find(({ replica }) => replica.acceptsWrites) as SimulatedProcess)
 
     while (simulation.now < STARTUP_MS + WRITES_MS) {
@@ -55,7 +52,7 @@ class Failover implements SimulationObserver {
 
   #fault(loader: SimulatedProcess): void {
     const [random, simulation] = [this.#random, this.#simulation]
-    this.#excused.add(loader.name)
+    this.#victim = loader
     if (random.chance(0.4)) return simulation.kill(loader)
     simulation.pause(loader)
     simulation.at(random.below(10_000), () => simulation.resume(loader, 'source'))
@@ -69,17 +66,13 @@ class Failover implements SimulationObserver {
   }
 
   settled(writer: SimulatedProcess, request: number, { version }: Outcome): void {
-    const processes = [...this.#simulation.processes.values()]
-    const expected = processes.filter(({ name }) => !this.#excused.has(name))
-    const holders = processes.filter(({ replica }) => replica.table.vector.covers(version))
-    const durability = this.#durabilities.get(`${writer.client}/${request}`)
-    // The manual's exception: a new loader commits its predecessor's writes without waiting for its peers to join.
-    const isInherited = holders.some(
-      ({ client, replica }) =>
-        replica.acceptsWrites && client !== version.loader && replica.table.lastApplied.epoch > version.epoch,
+    const processes = [...new Set([...this.#simulation.processes.values(), this.#victim as SimulatedProcess])]
+    const holders = processes.filter(
+      ({ replica: { log, table } }) => table.vector.covers(version) || version.equals(log.at(version.sequence)),
     )
-    const hasMajority = isInherited || holders.length > expected.length / 2
-    const isMet = durability === 'all' ? expected.every((node) => holders.includes(node)) : hasMajority
+    const durability = this.#durabilities.get(`${writer.client}/${request}`)
+    const hasAll = processes.every((process) => process === this.#victim || holders.includes(process))
+    const isMet = durability === 'all' ? hasAll : holders.length >= 2
     this.#checked++
     if (isMet) return
 
@@ -87,19 +80,10 @@ class Failover implements SimulationObserver {
     throw new ScheduleError(this.#seed, `the '${durability}' write ${version} is acknowledged, but only on ${names}`)
   }
 
-  sent(_process: SimulatedProcess, to: string, { kind }: ReplicaMessage): void {
-    if (kind === 'snapshot') this.#excused.add(to)
-  }
-
-  /** A merge counts from the join, because it may be queued behind another node's. */
-  delivered({ replica }: SimulatedProcess, from: string, message: ReplicaMessage): void {
-    const needsMerge = message.kind === 'join' && !replica.table.vector.coversAll(message.vector)
-    if (needsMerge && replica.acceptsWrites) this.#excused.add(from)
-  }
-
   applied(): void {}
   change(): void {}
-  conflict(): void {}
+  sent(): void {}
+  delivered(): void {}
   refused(): void {}
   lease(): void {}
   leaseLost(): void {}

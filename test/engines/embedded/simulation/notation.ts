@@ -1,5 +1,6 @@
 // How scenarios print messages and state. `replication/README.md` in the tests explains the notation.
 import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { Configuration, VoterInfo } from '../../../../src/engines/embedded/replication/log/configuration.ts'
 import type { Increment, LogEntry, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type {
   Append,
@@ -7,10 +8,8 @@ import type {
   Hello,
   ReplicaMessage,
 } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { decodeHello } from '../../../../src/engines/embedded/replication/log/rank.ts'
-import { isSizeKey, withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/side-size.ts'
-import type { TableConflict } from '../../../../src/engines/embedded/replication/log/table.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
+import { withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/size-records.ts'
+import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import { compareTerms, type RaftTerm, type TermProgress } from '../../../../src/store/engine/version.ts'
 
@@ -24,9 +23,21 @@ function list(items: readonly string[]): string {
   return `[${items.join(', ')}]`
 }
 
-/** A store without members names its leader's process, such as `a#2`, which is printed as `a'`. */
+/** A node's first process, `a#1`, is printed as `a`, and its second as `a'`. This also shortens the ids that contain one. */
+function client(id: string): string {
+  return id.replace(/#(\d+)/, (_, life) => "'".repeat(Number(life) - 1))
+}
+
 function term({ epoch, loader }: RaftTerm): string {
-  return epoch + loader.replace(/#(\d+)$/, (_, life) => "'".repeat(Number(life) - 1))
+  return epoch + client(loader.replace(/\+\w+$/, ''))
+}
+
+function voter({ client: id, incarnation, name }: VoterInfo): string {
+  return id === '' ? `${name}?` : client(id) + '*'.repeat(incarnation)
+}
+
+function voters({ sets }: Configuration): string {
+  return `voters=${sets.map((set) => set.map(voter).sort().join(',')).join('->')}`
 }
 
 function position(version: Readonly<TermProgress>): string {
@@ -34,7 +45,7 @@ function position(version: Readonly<TermProgress>): string {
 }
 
 function vector(components: readonly TermProgress[]): string {
-  return `seen=${list([...components].sort(compareTerms).map(position))}`
+  return `history=${list([...components].sort(compareTerms).map(position))}`
 }
 
 function value(bytes: Uint8Array): string {
@@ -42,7 +53,6 @@ function value(bytes: Uint8Array): string {
 }
 
 function assignment({ key, bytes }: { readonly key: string; readonly bytes: Uint8Array | undefined }): string {
-  if (isSizeKey(key)) return `size=${key.split('\0').at(-1)}`
   return bytes === undefined ? `delete ${key}` : `${key}=${value(bytes)}`
 }
 
@@ -56,12 +66,10 @@ export function describeOperation(operation: Operation | Increment): string {
       return words(...operation.writes.map(assignment)) || 'no-write'
     case 'expire':
       return words('expire', ...operation.expired.map(({ key }) => key))
-    case 'merge': {
-      const { sessions, vector: seen, writes } = operation
-      const isSizeRecord = writes.length > 0 && writes.every(({ key }) => isSizeKey(key))
-      const rest = [sessions.length > 0 && 'sessions', seen.length > 0 && vector(seen)]
-      return words(!isSizeRecord && 'merge', ...writes.map(assignment), ...rest)
-    }
+    case 'configure':
+      return voters(operation.configuration)
+    case 'merge':
+      return words('merge', ...operation.writes.map(assignment))
   }
 }
 
@@ -69,13 +77,17 @@ function entries(log: readonly LogEntry[]): string {
   return list(log.map(({ operation, version }) => `${position(version)} ${describeOperation(operation)}`))
 }
 
-function hello(message: Hello): string {
-  const { hasData, highestTerm, isLeader, isStandingAside, rank } = decodeHello(message)
-  // A store with members has no ranks.
-  const isRanked = message.setup.startsWith('[null') && rank.kind !== 'normal'
-  const flags = [isLeader && 'leader', !hasData && 'empty', isStandingAside && 'standing-aside']
-  const hasSuccessor = isRanked && rank.kind === 'leaving-leader' && rank.hasSuccessor
-  return words(`epoch=${highestTerm}`, ...flags, isRanked && `rank=${rank.kind}`, hasSuccessor && 'has-successor')
+function hello({ history, ids, incarnation, isEligible, isLeader, isLeaving, replaces, storeId }: Hello): string {
+  return words(
+    storeId === undefined ? 'no-store' : `store=${client(storeId)}`,
+    replaces.length > 0 && `replaces=${replaces.map(client)}`,
+    `copy=${ids.map(client)}`,
+    incarnation > 0 && `incarnation=${incarnation}`,
+    isLeader && 'leader',
+    !isEligible && 'ineligible',
+    isLeaving && 'leaving',
+    history && vector(history.vector),
+  )
 }
 
 function append(message: Append): string {
@@ -90,13 +102,13 @@ function append(message: Append): string {
   )
 }
 
-function appended({ currentTerm, hint, matchIndex, recovered, term: own }: Appended): string {
+function appended({ currentTerm, hint, isStoring, matchIndex, term: own }: Appended): string {
   return words(
     `term=${term(own)}`,
     matchIndex === undefined ? `rejected hint=${hint}` : `match=${matchIndex}`,
     matchIndex !== undefined && hint !== matchIndex && `received=${hint}`,
     compareTerms(currentTerm, own) > 0 && `current=${term(currentTerm)}`,
-    !recovered && 'uncounted',
+    !isStoring && 'uncounted',
   )
 }
 
@@ -114,15 +126,7 @@ function fields(message: ReplicaMessage): Word[] {
         message.transferredFrom && `transferred-from=${term(message.transferredFrom)}`,
       ]
     case 'vote':
-      return [`term=${term(message.term)}`, message.granted ? 'granted' : 'denied', !message.recovered && 'uncounted']
-    case 'recover':
-      return [`incarnation=${message.incarnation}`]
-    case 'recover-reply':
-      return [
-        `current=${term(message.currentTerm)}`,
-        message.leaderLast && `leader-last=${position(message.leaderLast)}`,
-        !message.recovered && 'uncounted',
-      ]
+      return [`term=${term(message.term)}`, message.granted ? 'granted' : 'denied']
     case 'timeout-now':
       return [`term=${term(message.term)}`]
     case 'snapshot':
@@ -131,18 +135,6 @@ function fields(message: ReplicaMessage): Word[] {
     case 'compare':
     case 'compare-reply':
       return [message.step.kind]
-    case 'join':
-      return [`last=${position(message.lastApplied)}`, vector(message.vector)]
-    case 'merge-request':
-    case 'merge-history':
-      return [vector(message.vector)]
-    case 'merge-part': {
-      // The other entries carry sizes, deletions and the history of requests.
-      const keys = message.entries.filter(({ key }) => isSizeKey(key) || !key.startsWith('\0'))
-      return [list(keys.map((it) => (it.bytes === undefined && !isSizeKey(it.key) ? it.key : assignment(it))).sort())]
-    }
-    case 'merge-discarded':
-      return [list(message.discarded.map(({ key }) => key))]
     case 'submit':
       return [list(message.requests.map(({ operation, request }) => `#${request} ${describeOperation(operation)}`))]
     case 'refused':
@@ -160,18 +152,23 @@ export function describeOutcome({ written }: Extract<ReplicaAction, { kind: 'set
   return written === undefined ? 'is acknowledged' : `returns ${value(written)}`
 }
 
-export function describeConflict({ discarded, kept, key }: TableConflict): string {
-  const describe = (entry: TableConflict['kept']): string => (entry === undefined ? 'a deletion' : value(entry.bytes))
-  return `reports a conflict on ${key}: kept ${describe(kept)}, discarded ${describe(discarded)}`
-}
-
-export function describeState({ commitIndex, leaderTerm, log, role, table }: Replica): string {
+export function describeState(replica: VoterReplica): string {
+  const { commitIndex, knownLeader, leaderTerm, log, options, split, table } = replica
   const values = Array.from(withoutSizeRecords(table.entries()), ([, entry]) => assignment(entry)).sort()
+  const following = replica.voters.includesSelf ? 'follower' : 'learner'
+  const role = knownLeader === undefined ? 'leaderless' : knownLeader === options.self ? 'leader' : following
   const progress = `term=${term(leaderTerm)} last=${position(log.last)} commit=${commitIndex}`
-  return `${role === 'loader' ? 'leader' : role} ${progress} {${values.join(', ')}}`
+  return `${split === undefined ? role : 'stopped'} ${progress} {${values.join(', ')}}`
 }
 
-export function describeLog({ log }: Replica): string {
-  const kept = entries(log.after(log.base.sequence, Number.POSITIVE_INFINITY))
+export function describeVoters({ voters: { configuration } }: VoterReplica): string {
+  return configuration === undefined ? 'no configuration' : voters(configuration)
+}
+
+export function describeLog({ log }: VoterReplica): string {
+  // Most logs start with the founder's configuration, and with the first step of the change that follows it.
+  const skips = log.base.sequence === 0 && log.entry(3)?.operation.kind === 'configure'
+  const all = entries(log.after(skips ? 2 : log.base.sequence, Number.POSITIVE_INFINITY))
+  const kept = skips ? all.replace('[', '[..., ') : all
   return words(log.base.sequence > 0 && `up to ${position(log.base)} in the table, then`, kept)
 }

@@ -1,8 +1,5 @@
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { DataSources } from '../../../../src/engines/embedded/replication/open/leadership-guard.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
-import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
 import { SimulatedReads } from './simulated-reads.ts'
@@ -17,8 +14,6 @@ export interface PauseOptions extends Pick<SimulationOptions, 'seed' | 'durable'
   readonly reads?: boolean
   /** Whether new loaders often freeze before they have announced themselves, while other nodes resume. Default false. */
   readonly delaysClaims?: boolean
-  /** How long all nodes with the latest write may be paused. The default is within the guarantee. */
-  readonly maxOutageMs?: number
 }
 
 /** Shows whether enough has happened in a schedule to prove something. */
@@ -34,15 +29,11 @@ const STARTUP_MS = 10_000
 const FAULTS_MS = 90_000
 const RECOVERY_MS = 30_000
 const POLL_MS = 50
-const SILENT_PEER_TIMEOUT_MS = 8_000
-/** Leaves room for clock drift and latency. */
-const MAX_OUTAGE_MS = 7_400
 /** A resumed process runs long enough to respond. */
 const MIN_RUNNING_MS = 150
 
 /**
- * Pauses any number of the nodes of a store without members, while all of them increment a counter. A node may stay
- * paused for long, but some node with the latest acknowledged write always resumes within 8 s.
+ * Pauses any number of a store's nodes for up to 20 s, while all of them increment a counter.
  *
  * It checks that every increment gets an answer, that no two return the same sum, and that the counter includes all
  * that were acknowledged.
@@ -61,9 +52,6 @@ class Pauses implements SimulationObserver {
   readonly #report: PauseReport = { acknowledged: 0, rejected: 0, pauses: 0, loaders: 0 }
   readonly #resumesAt = new Map<SimulatedProcess, number>()
   readonly #sums = new Set<number>()
-  #latest: Version | undefined
-  /** When a node with the latest write was last running. */
-  #availableAt = 0
 
   constructor(options: PauseOptions) {
     this.#options = options
@@ -72,8 +60,7 @@ class Pauses implements SimulationObserver {
     const cluster = { names, members: undefined, loader: options.listsLoaders ? names : undefined }
     const compares = options.seed % 2 === 0
     const [latency, logEntries] = [this.#random.pick([2, 50]), this.#random.pick([20, 1000])]
-    const sources = (name: string): DataSources => this.#sources(name)
-    this.#simulation = new StoreSimulation({ ...options, ...cluster, latency, logEntries, sources, compares }, this)
+    this.#simulation = new StoreSimulation({ ...options, ...cluster, latency, logEntries, compares }, this)
     this.#reads = new SimulatedReads(this.#simulation, (message) => this.#fail(message))
   }
 
@@ -84,7 +71,7 @@ class Pauses implements SimulationObserver {
     simulation.run(STARTUP_MS)
 
     while (simulation.now < STARTUP_MS + FAULTS_MS) {
-      this.#resumeDue(processes)
+      for (const [process, at] of this.#resumesAt) if (at <= simulation.now) this.#resume(process)
       if (random.chance(pauseChance)) for (const process of processes) if (random.chance(0.4)) this.#pause(process)
       if (random.chance(writeChance)) this.#increment(random.pick(processes))
       if (this.#options.reads) this.#reads.read(random.pick(processes))
@@ -131,48 +118,8 @@ class Pauses implements SimulationObserver {
     return now < STARTUP_MS + FAULTS_MS && !this.#resumesAt.has(process) && now - process.resumedAt >= MIN_RUNNING_MS
   }
 
-  #resumeDue(processes: readonly SimulatedProcess[]): void {
-    const { now } = this.#simulation
-    const { maxOutageMs = MAX_OUTAGE_MS } = this.#options
-    for (const [process, at] of this.#resumesAt) if (at <= now) this.#resume(process)
-
-    // A process can freeze between seeing a write commit and telling the caller.
-    for (const action of processes.flatMap(({ replica }) => replica.actions)) {
-      if (action.kind === 'settled') this.#committed(action.outcome)
-    }
-
-    const current = processes.filter(({ replica }) => !this.#latest || replica.table.vector.covers(this.#latest))
-    if (current.some(({ paused }) => !paused)) this.#availableAt = now
-    else if (now - this.#availableAt >= maxOutageMs) this.#resume(this.#random.pick(current))
-  }
-
-  #committed({ changed, version }: Outcome): void {
-    if (changed.length > 0 && (this.#latest === undefined || version.compare(this.#latest) > 0)) this.#latest = version
-  }
-
   #resume(process: SimulatedProcess): void {
     if (this.#resumesAt.delete(process)) this.#simulation.resume(process, 'source')
-  }
-
-  /** Follows `SilentPeers`: a peer is silent until it has answered a ping that was sent after the given time. */
-  #sources(name: string): DataSources {
-    const simulation = this.#simulation
-    const probes = new Map<string, { readonly sentAt: number; isAnswered: boolean }>()
-    const awaitsPeers = (since: number): boolean => {
-      const now = simulation.clock(simulation.processes.get(name) as SimulatedProcess)
-      for (const peer of simulation.options.names.filter((other) => other !== name)) {
-        const last = probes.get(peer)
-        if (last !== undefined && (!last.isAnswered || last.sentAt >= since)) continue
-
-        const probe = { sentAt: now, isAnswered: false }
-        probes.set(peer, probe)
-        simulation.ping(name, peer, undefined, () => {
-          probe.isAnswered = true
-        })
-      }
-      return now - since < SILENT_PEER_TIMEOUT_MS && [...probes.values()].some(({ isAnswered }) => !isAnswered)
-    }
-    return { awaitsPeers, awaitsDirectories: () => false }
   }
 
   #checkTotal({ name, replica }: SimulatedProcess): void {
@@ -184,19 +131,10 @@ class Pauses implements SimulationObserver {
     this.#fail(`${name} reads ${total} after ${acknowledged} acknowledged and ${rejected} rejected increments`)
   }
 
-  started(process: SimulatedProcess): void {
-    this.#reads.started(process)
-  }
-
-  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
-    this.#reads.delivered(process, from, message)
-  }
-
   settled(process: SimulatedProcess, _request: number, outcome: Outcome, written: Uint8Array | undefined): void {
     if (outcome.changed.length === 0) return
-    this.#reads.settled(outcome.version)
+    this.#reads.seen(outcome.version)
     this.#report.acknowledged++
-    this.#committed(outcome)
     if (written === undefined) return
 
     const sum = Number(decode(written))
@@ -218,10 +156,10 @@ class Pauses implements SimulationObserver {
 
   applied(): void {}
   change(): void {}
-  conflict(): void {}
   lease(): void {}
   leaseLost(): void {}
   sent(): void {}
+  delivered(): void {}
   down(): void {}
 
   #fail(message: string): never {

@@ -1,5 +1,4 @@
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import { LogLeader } from '../../../../src/engines/embedded/replication/replica/log-leader.ts'
 import { Random } from '../../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
@@ -10,6 +9,8 @@ import { StoreSimulation } from './store-simulation.ts'
 
 /** Options of {@link checkReads}. */
 export interface ReadScheduleOptions extends Pick<SimulationOptions, 'seed' | 'mutation'> {
+  /** Whether the store has `members`. Otherwise, its voters manage themselves. */
+  readonly hasMembers: boolean
   /** Loaders answer reads on the strength of their lease alone, which breaks the protocol. */
   readonly trustsLease?: boolean
 }
@@ -19,7 +20,7 @@ const FAULTS_MS = 60_000
 const RECOVERY_MS = 60_000
 
 /**
- * Writes and reads on all nodes of a store with members, under random faults and with loaders that are deposed without
+ * Writes and reads on all nodes of a store, under random faults and with loaders that are deposed without
  * noticing. Checks that strict reads are linearizable and that each gets an answer. Returns the number of reads.
  *
  * @throws ScheduleError
@@ -39,7 +40,10 @@ class ReadSchedule implements SimulationObserver {
     this.#options = options
     this.#random = new Random(seed ^ 0x2c1b3c6d)
     const lag = this.#random.pick([0, 0, 10])
-    this.#simulation = new StoreSimulation({ ...randomCluster(this.#random, true), seed, mutation, lag }, this)
+    this.#simulation = new StoreSimulation(
+      { ...randomCluster(this.#random, options.hasMembers), seed, mutation, lag },
+      this,
+    )
 
     const fail = (message: string): never => {
       throw new ScheduleError(seed, `${message} (at ${Math.round(this.#simulation.now)} ms)`)
@@ -49,7 +53,7 @@ class ReadSchedule implements SimulationObserver {
 
   run(): number {
     const [random, simulation] = [this.#random, this.#simulation]
-    const faults = new ScheduleFaults({ ...simulation.options, simulation, random })
+    const faults = new ScheduleFaults(simulation, random)
     for (const name of simulation.options.names) simulation.start(name)
     simulation.run(STARTUP_MS)
 
@@ -86,7 +90,6 @@ class ReadSchedule implements SimulationObserver {
   }
 
   started(process: SimulatedProcess): void {
-    this.#reads.started(process)
     if (!this.#options.trustsLease) return
     process.replica.readIndexFor = (node, query) => {
       const leader: LogLeader | undefined = Reflect.get(process.replica, 'leading')
@@ -94,18 +97,14 @@ class ReadSchedule implements SimulationObserver {
     }
   }
 
-  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
-    this.#reads.delivered(process, from, message)
-  }
-
   settled(_process: SimulatedProcess, _request: number, { version }: Outcome): void {
-    this.#reads.settled(version)
+    this.#reads.seen(version)
   }
 
   refused(): void {}
+  delivered(): void {}
   applied(): void {}
   change(): void {}
-  conflict(): void {}
   lease(): void {}
   leaseLost(): void {}
   sent(): void {}

@@ -1,11 +1,10 @@
 import type { LogEntry, Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
-import { ROLE_PREFIX } from '../../../../src/store/engine/role-rules.ts'
 import { NO_EXPIRY_MS } from '../../../../src/store/engine/stored-entry.ts'
 import { toFencingToken } from '../../../../src/store/engine/version.ts'
 import { Candidates, type Holder, type RoleKind } from '../../../../src/store/locks/candidates.ts'
 import { Random } from '../../../support/random.ts'
-import { type FaultOptions, randomCluster, ScheduleFaults } from './schedule-faults.ts'
+import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
 import { ScheduleError } from './store-checker.ts'
 import { StoreSimulation } from './store-simulation.ts'
@@ -30,10 +29,8 @@ class Actor {
   /** The keys of its requests. */
   readonly puts = new Map<number, string>()
   readonly deletes = new Map<number, string>()
-  /** The request of the renewal that is in flight. */
-  renewal: number | undefined
 
-  constructor(process: SimulatedProcess, hasMembers: boolean, now: () => number) {
+  constructor(process: SimulatedProcess, now: () => number) {
     this.process = process
     const { replica } = process
     const read = (key: string) => replica.table.read(key)?.version
@@ -42,7 +39,7 @@ class Actor {
       client: process.client,
       heartbeat: 1000,
       lease: 5000,
-      hasMembers,
+      hasQuorum: true,
       now,
       read,
       isCurrent,
@@ -140,7 +137,7 @@ export class RoleCluster implements SimulationObserver {
   }
 
   started(process: SimulatedProcess): void {
-    const actor = new Actor(process, this.simulation.members !== undefined, () => this.simulation.clock(process))
+    const actor = new Actor(process, () => this.simulation.clock(process))
     this.#actors.set(process, actor)
     for (const [key, { version }] of process.replica.table.entries()) actor.candidates.changed(key, version)
 
@@ -168,12 +165,8 @@ export class RoleCluster implements SimulationObserver {
   }
 
   #delete(actor: Actor, key: string): void {
-    actor.deletes.set(this.#submitDeletion(actor, key), key)
-  }
-
-  #submitDeletion({ process }: Actor, key: string): number {
     const write = { key, bytes: undefined, ttl: undefined, stale: 0, expected: undefined }
-    return this.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
+    actor.deletes.set(this.simulation.submit(actor.process, { kind: 'write', writes: [write] }, 'majority'), key)
   }
 
   #act(actor: Actor): void {
@@ -189,7 +182,7 @@ export class RoleCluster implements SimulationObserver {
         for (const action of actions) {
           if (action.kind === 'put' && roles.has(action.key)) this.#put(actor, action.key)
           if (action.kind === 'delete') this.#delete(actor, action.key)
-          if (action.kind === 'renew') actor.renewal = this.#submitDeletion(actor, ROLE_PREFIX)
+          if (action.kind === 'renew') this.simulation.catchUp(process, () => this.#renewed(actor))
           const role = 'key' in action ? roles.get(action.key) : undefined
           if (role === undefined) continue
           if (action.kind === 'granted') this.#granted(actor, action.key, role, action.fence)
@@ -271,7 +264,6 @@ export class RoleCluster implements SimulationObserver {
 
   settled(process: SimulatedProcess, request: number, outcome: Outcome): void {
     const actor = this.#actorOf(process)
-    if (request === actor.renewal) return this.#renewed(actor, true)
     const key = actor.puts.get(request)
     actor.puts.delete(request)
     actor.deletes.delete(request)
@@ -284,7 +276,6 @@ export class RoleCluster implements SimulationObserver {
     if (code === 'ERR_LOCK_LOST') this.writes.refused++
     this.#observer.ended?.(process, request, code)
     const actor = this.#actorOf(process)
-    if (request === actor.renewal) return this.#renewed(actor, false)
 
     const [put, deletion] = [actor.puts.get(request), actor.deletes.get(request)]
     actor.puts.delete(request)
@@ -297,12 +288,11 @@ export class RoleCluster implements SimulationObserver {
     })
   }
 
-  #renewed(actor: Actor, isCommitted: boolean): void {
-    actor.candidates.renewed(isCommitted)
+  #renewed(actor: Actor): void {
+    actor.candidates.renewed(true)
     this.#act(actor)
   }
 
-  conflict(): void {}
   lease(): void {}
   leaseLost(): void {}
   sent(): void {}
@@ -314,15 +304,15 @@ export class RoleCluster implements SimulationObserver {
     // As an `ExitWatcher` does.
     const client = process.replica.peers.get(peer)?.client
     if (!this.#isOneMachine || client === undefined || this.simulation.processes.get(peer)?.client === client) return
-    this.simulation.at(2, () => this.simulation.handle(process, () => process.replica.owners.exited(client)))
+    this.simulation.at(2, () => this.simulation.handle(process, (now) => process.replica.peerExited(peer, client, now)))
   }
 }
 
 /** Options of {@link checkRoles}. */
-export interface RoleScheduleOptions extends Pick<FaultOptions, 'basicFaults'> {
+export interface RoleScheduleOptions {
   readonly seed: number
-  /** Whether the store has members. */
-  readonly voters: boolean
+  /** Whether the store has `members`. Otherwise, its voters manage themselves. */
+  readonly hasMembers: boolean
   /** Receives the events in order: the timeline of the schedule. */
   readonly log?: ((line: string) => void) | undefined
   /** Breaks the protocol, to test that the checks notice it. */
@@ -358,8 +348,8 @@ export const RECOVERY = 40_000
  * killed, paused, disconnected, replaced and restarted, and while messages arrive late.
  *
  * It checks that by the order of the log, a write with a fence takes effect only while its role is held, and that
- * fences rise. With members, a node that is not paused is told of its loss before its successor starts. After the faults, each role has one
- * holder, and all nodes get each lock.
+ * fences rise. A node that is not paused is told of its loss before its successor starts. After the faults, each role
+ * has one holder, and all nodes get each lock.
  *
  * @throws ScheduleError with the timeline
  */
@@ -390,14 +380,14 @@ export abstract class ScheduledCluster implements RoleObserver {
   /** @param salt lets schedules of different kinds with the same seed differ */
   constructor(options: RoleScheduleOptions, salt: number) {
     this.options = options
-    const { seed, voters, mutation, basicFaults } = options
+    const { seed, hasMembers, mutation } = options
     const random = new Random(seed ^ salt)
-    const cluster = randomCluster(random, voters)
+    const cluster = randomCluster(random, hasMembers)
     this.random = random
     const compares = [3, 4, 5].includes(seed % 8)
     this.cluster = new RoleCluster({ seed, mutation, compares, ...cluster }, this, random.chance(0.5))
     const { simulation } = this.cluster
-    this.faults = new ScheduleFaults({ simulation, random, basicFaults, ...cluster })
+    this.faults = new ScheduleFaults(simulation, random)
     for (const name of cluster.names) simulation.at(random.below(2000), () => this.cluster.start(name))
   }
 
@@ -437,7 +427,7 @@ class RoleSchedule extends ScheduledCluster {
     this.#checkLocks()
 
     const { overlap } = this.cluster
-    if (this.options.voters && overlap > 0) this.fail(`two nodes took themselves for a holder for ${overlap} ms`)
+    if (overlap > 0) this.fail(`two nodes took themselves for a holder for ${overlap} ms`)
     return { granted: this.#granted, lost: this.#lost, ...writes, overlap, faults: this.faults.counts }
   }
 

@@ -1,20 +1,10 @@
-import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { VoterInfo } from '../../../../src/engines/embedded/replication/log/configuration.ts'
 import type { Random } from '../../../support/random.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'
 
-export interface FaultOptions {
-  readonly simulation: StoreSimulation
-  readonly random: Random
-  readonly names: readonly string[]
-  readonly members: readonly string[] | undefined
-  readonly durable: boolean
-  /** Uses only the basic faults. Pinned seeds set this, so that a new kind of fault does not change their schedules. */
-  readonly basicFaults?: boolean | undefined
-}
-
-/** Do not change this list: see {@link FaultOptions.basicFaults}. A repeated kind is more likely. */
-const BASIC_FAULTS = [
+/** A repeated kind is more likely. */
+const FAULTS = [
   'kill',
   'kill',
   'kill-loader',
@@ -27,16 +17,12 @@ const BASIC_FAULTS = [
   'flap',
   'close',
   'disk',
-  'all',
   'kill-voter',
   'old-loader',
   'late',
   'late',
   'replace',
   'clock',
-] as const
-const ALL_FAULTS = [
-  ...BASIC_FAULTS,
   'reset',
   'one-way',
   'bridge',
@@ -46,19 +32,19 @@ const ALL_FAULTS = [
   'restart-all',
 ] as const
 
-/** Nodes for a schedule of roles or services. With `voters`, some or all of them are members. */
-export function randomCluster(random: Random, voters: boolean) {
-  const count = voters ? 3 + random.below(3) : 2 + random.below(4)
+/** Nodes for a schedule of roles or services. With `hasMembers`, some or all of them are members. */
+export function randomCluster(random: Random, hasMembers: boolean) {
+  const count = hasMembers ? 3 + random.below(3) : 2 + random.below(4)
   const names = Array.from({ length: count }, (_, i) => `n${i}`)
-  const members = voters ? names.slice(0, random.pick([3, 3, count])) : undefined
+  const members = hasMembers ? names.slice(0, random.pick([3, 3, count])) : undefined
   const durable = random.chance(0.3)
   return { names, members, durable, loader: undefined, logEntries: random.pick([20, 1000]), latency: 50 }
 }
 
 /**
  * Causes random faults in a simulation: kills, pauses, partitions, connection resets, late messages, replaced machines,
- * member changes, clock jumps, and restarts with and without the contents of the disks. A majority of the members
- * always keeps its state, because a store cannot survive more.
+ * member changes, clock jumps, and restarts with and without the contents of the disks. A quorum of the voters
+ * always keeps its state, because a store cannot survive more. `voter-checker.ts` goes beyond that.
  */
 export class ScheduleFaults {
   /** The number of faults of each kind. */
@@ -67,23 +53,19 @@ export class ScheduleFaults {
   readonly #random: Random
   /** The nodes that run after the faults. */
   readonly #names: string[]
-  readonly #kinds: readonly (typeof ALL_FAULTS)[number][]
-  /** The members at the start. */
-  readonly #members: readonly string[] | undefined
-  readonly #durable: boolean
-  /** Members that have lost their state and not recovered it yet. */
-  readonly #lost = new Set<string>()
+  /** The processes that these faults have ended. */
+  readonly #ended: SimulatedProcess[] = []
+  /** Those of them whose state is gone. */
+  readonly #lost = new Set<SimulatedProcess>()
   /** Whether to kill the next voter as soon as its vote has arrived. */
   #killsNextVoter = false
+  #hasChangedMembers = false
   #until = 0
 
-  constructor({ simulation, random, names, members, durable, basicFaults }: FaultOptions) {
-    this.#kinds = basicFaults ? BASIC_FAULTS : ALL_FAULTS
+  constructor(simulation: StoreSimulation, random: Random) {
     this.#simulation = simulation
     this.#random = random
-    this.#names = [...names]
-    this.#members = members
-    this.#durable = durable
+    this.#names = [...simulation.options.names]
   }
 
   /** Causes faults until this time. */
@@ -100,16 +82,16 @@ export class ScheduleFaults {
     simulation.at(random.below(3000), next)
 
     // A loader that is blocked for part of each second triggers a handover.
-    const loader = [...simulation.processes.values()].find(({ replica }) => replica.acceptsWrites)
+    const loader = this.#running.find(({ replica }) => replica.acceptsWrites)
     if (loader !== undefined && random.chance(0.3)) this.#keepBusy(loader, 150 + random.below(300))
   }
 
   #fault(): void {
     const random = this.#random
     const simulation = this.#simulation
-    const processes = [...simulation.processes.values()]
+    const processes = this.#running
     const names = processes.map(({ name }) => name)
-    const kind = random.pick(this.#kinds)
+    const kind = random.pick(FAULTS)
     const loader = processes.find(({ replica }) => replica.acceptsWrites)
     const anyone = (): SimulatedProcess | undefined => (processes.length === 0 ? undefined : random.pick(processes))
     const count = (): void => {
@@ -162,8 +144,7 @@ export class ScheduleFaults {
         if (this.#changeMembers()) count()
         return
       case 'restart-all':
-        // Unlike `all`, this includes stores without members, and graceful shutdowns.
-        if (!this.#durable || !random.chance(0.5)) return
+        if (!simulation.options.durable || !random.chance(0.5)) return
         count()
         for (const process of processes) this.#end(process, random.chance(0.5), false, 300 + random.below(3000))
         return
@@ -173,22 +154,14 @@ export class ScheduleFaults {
         const victim = kind === 'kill-loader' ? loader : anyone()
         if (victim === undefined) return
         const losesDisk = random.chance(0.4)
-        if (!this.#canLose(victim.name, losesDisk)) return
+        if (!this.#canLose(victim, losesDisk)) return
         count()
         this.#end(victim, kind === 'close', losesDisk)
         return
       }
-      case 'all': {
-        // All nodes at the same time. Their disks keep their contents.
-        if (!this.#durable || !random.chance(0.2)) return
-        if (this.#members === undefined) return
-        count()
-        for (const process of processes) if (this.#canLose(process.name, false)) this.#end(process, false, false)
-        return
-      }
       case 'kill-voter': {
         // Pausing the loader causes an election. It wakes up again soon after that.
-        if (this.#members === undefined || loader === undefined || loader.paused) return
+        if (loader === undefined || loader.paused) return
         count()
         this.#killsNextVoter = true
         return this.#pause(loader, 5000 + random.below(4000))
@@ -196,7 +169,7 @@ export class ScheduleFaults {
       case 'old-loader': {
         // The others elect a new loader. Before the old one notices, one of the voters restarts without its state, and
         // connects only to the old loader.
-        const voters = processes.filter(({ name }) => this.#members?.includes(name) && name !== loader?.name)
+        const voters = processes.filter((process) => process.replica.hasVote && process !== loader)
         if (loader === undefined || voters.length < 2) return
 
         const victim = random.pick(voters)
@@ -204,7 +177,7 @@ export class ScheduleFaults {
         for (const name of names) if (name !== loader.name) simulation.links.block(loader.name, name)
 
         simulation.at(800 + random.below(2500), () => {
-          if (!victim.alive || !this.#canLose(victim.name, true)) return
+          if (!victim.alive || !this.#canLose(victim, true)) return
           for (const name of names)
             if (name !== loader.name && name !== victim.name) simulation.links.block(victim.name, name)
           this.#end(victim, false, true, 20 + random.below(300))
@@ -235,7 +208,7 @@ export class ScheduleFaults {
         return
       }
       case 'regroup': {
-        // Up to three groups of nodes, which change several times. In a store without members, each group has a loader.
+        // Up to three groups of nodes, which change several times.
         count()
         const regroup = (times: number): void => {
           if (simulation.now >= this.#until) return
@@ -280,15 +253,12 @@ export class ScheduleFaults {
       case 'replace': {
         // A new machine, with a new name and an empty disk, takes the place of another one.
         const victim = anyone()
-        if (victim === undefined) return
-        if (this.#members?.includes(victim.name)) return this.#replaceTwice(victim, this.#members)
-        if (simulation.members?.includes(victim.name)) return
-        if (this.#members === undefined && simulation.options.loader?.includes(victim.name)) return
+        if (victim === undefined || !this.#canLose(victim, true)) return
+        if ([...(simulation.members ?? []), ...(simulation.options.loader ?? [])].includes(victim.name)) return
+        if (victim.replica.voters.configuration?.isFixed && this.#hasChangedMembers) return
 
         count()
-        simulation.kill(victim)
-        simulation.loseDisk(victim.name)
-
+        this.#stop(victim, false, true)
         const name = `${victim.name}'`
         this.#names[this.#names.indexOf(victim.name)] = name
         simulation.at(300 + random.below(3000), () => this.#startIfEnded(name))
@@ -307,7 +277,7 @@ export class ScheduleFaults {
       }
       case 'disk': {
         const victim = anyone()
-        if (victim === undefined || !this.#durable || victim.diskFailed || victim.paused) return
+        if (victim === undefined || !simulation.options.durable || victim.diskFailed || victim.paused) return
 
         count()
         simulation.failDisk(victim)
@@ -321,61 +291,34 @@ export class ScheduleFaults {
     }
   }
 
-  /**
-   * Adds or removes a member with a rolling restart, while other faults continue. Lists may differ by only one name, so a
-   * schedule has at most one change. Returns whether it has begun.
-   */
+  /** Changes the list of members with a rolling restart, while other faults continue. Returns whether it has begun. */
   #changeMembers(): boolean {
     const simulation = this.#simulation
-    const members = this.#members
-    if (members === undefined || members !== simulation.members || members.length < 3) return false
+    const { durable, loader = [] } = simulation.options
+    // In memory, removed members that restart before the leader does would use up the quorum that its restart needs.
+    const kept = durable ? loader : (simulation.members ?? [])
+    const members = this.#names.filter((name) => kept.includes(name) || this.#random.chance(0.7))
+    if (this.#hasChangedMembers || (simulation.members?.length ?? 0) < 3 || members.length < 3) return false
 
-    const changed = this.#random.pick(this.#names)
-    const isAdded = !members.includes(changed)
-    this.#forgetRecovered()
-    if (this.#lost.size > 0 || simulation.options.loader?.includes(changed)) return false
-    if (!isAdded && members.length === 3) return false
-
-    const others = members.filter((name) => name !== changed)
-    simulation.members = isAdded ? [...others, changed] : others
-    if (isAdded) this.#lost.add(changed)
-    this.#restartInTurn(isAdded ? [changed, ...others] : [...others, changed])
+    this.#hasChangedMembers = true
+    simulation.members = members
+    this.#restartOutdated()
     return true
   }
 
   /** Continues after the faults have ended, because nodes that disagree about the members are not a healed cluster. */
-  #restartInTurn(names: readonly string[]): void {
+  #restartOutdated(): void {
     const simulation = this.#simulation
-    const [name, ...rest] = names
-    if (name === undefined) return
+    const outdated = this.#running.filter(({ replica }) => replica.options.members !== simulation.members)
+    if (outdated.length === 0) return
 
-    const process = simulation.processes.get(name)
-    const canRestart = this.#canLose(name, false)
-    if (process !== undefined && canRestart) this.#end(process, true, false, 300)
-    simulation.at(2000, () => this.#restartInTurn(canRestart ? rest : names))
+    const process = outdated.find((each) => this.#canLose(each, false))
+    if (process !== undefined) this.#end(process, true, false, 300)
+    simulation.at(2000, () => this.#restartOutdated())
   }
 
-  /** Replaces a member's machine twice. Only one member hears of the first replacement, and misses the second. */
-  #replaceTwice(victim: SimulatedProcess, members: readonly string[]): void {
-    const simulation = this.#simulation
-    const { links } = simulation
-    const { name } = victim
-    if (!this.#canLose(name, true)) return
-
-    this.counts.replace = (this.counts.replace ?? 0) + 1
-    const witness = this.#random.pick(members.filter((member) => member !== name))
-    const others = this.#names.filter((other) => other !== name && other !== witness)
-    for (const other of others) links.block(name, other)
-    this.#end(victim, false, true, 50)
-
-    simulation.at(1500, () => {
-      const replacement = simulation.processes.get(name)
-      if (simulation.now >= this.#until || replacement === undefined || !this.#canLose(name, true)) return
-      this.#end(replacement, false, true, 50)
-      for (const other of others) links.unblock(name, other)
-      for (const other of [name, ...others]) links.block(witness, other)
-    })
-    simulation.at(8000, () => links.unblockAll())
+  get #running(): SimulatedProcess[] {
+    return [...this.#simulation.processes.values()]
   }
 
   #keepBusy(process: SimulatedProcess, time: number): void {
@@ -392,24 +335,28 @@ export class ScheduleFaults {
     })
   }
 
-  /** Whether a majority of the members keeps its state if this node is killed. */
-  #canLose(name: string, losesDisk: boolean): boolean {
-    if (!this.#isMember(name) || (this.#durable && !losesDisk)) return true
-    this.#forgetRecovered()
-    const isLost = (member: string): boolean => member === name || this.#lost.has(member)
-    return [this.#members, this.#simulation.members].every((list = []) => list.filter(isLost).length < list.length / 2)
-  }
+  /** Whether every set of voters that is or may become current keeps a quorum if this process is killed. */
+  #canLose(victim: SimulatedProcess, losesDisk: boolean): boolean {
+    const { durable } = this.#simulation.options
+    if (durable && !losesDisk) return true
 
-  /** Whether a node is a member before or after a change. */
-  #isMember(name: string): boolean {
-    return [this.#members, this.#simulation.members].some((members) => members?.includes(name))
-  }
+    // A leader that has not noticed a loss could still promote that node.
+    const lost = [...this.#lost]
+    const isKnown = ({ client, name }: SimulatedProcess): boolean =>
+      this.#running.some(({ replica }) => replica.peers.get(name)?.client === client)
+    if (lost.some(isKnown)) return false
 
-  #forgetRecovered(): void {
-    for (const lost of this.#lost) {
-      const replica = this.#simulation.processes.get(lost)?.replica
-      if (replica instanceof VoterReplica && replica.recovered) this.#lost.delete(lost)
+    const ids = new Set(['', ...[victim, ...lost].flatMap(({ replica }) => replica.copyIds)])
+    const survives = (set: readonly VoterInfo[], _index: number, sets: readonly unknown[]): boolean => {
+      const left = set.filter(({ copy }) => !ids.has(copy)).length
+      // The pair rule helps only the survivor itself. It must not restart, or need the vote of a node with a longer log.
+      return 2 * left > set.length || (!durable && sets.length === 1 && set.length === 2 && left === 1)
     }
+    const replicas = [...this.#running, ...this.#ended].map(({ replica }) => replica)
+    const { table } = replicas.reduce((a, b) => (b.commitIndex > a.commitIndex ? b : a))
+    const current = replicas.filter(({ log }) => log.last.compare(table.lastApplied) >= 0)
+    const configurations = [table.configuration, ...current.map(({ voters }) => voters.configuration)]
+    return configurations.every((configuration) => configuration?.sets.every(survives))
   }
 
   /** A vote has arrived. If its voter is to be killed, it restarts soon after. */
@@ -418,23 +365,35 @@ export class ScheduleFaults {
     this.#killsNextVoter = false
     const losesDisk = this.#random.chance(0.5)
     const voter = this.#simulation.processes.get(name)
-    if (voter === undefined || voter.paused || !this.#canLose(name, losesDisk)) return
+    if (voter === undefined || voter.paused) return
     this.#simulation.at(0, () => {
-      if (voter.alive) this.#end(voter, false, losesDisk, 20 + this.#random.below(300))
+      if (voter.alive && this.#canLose(voter, losesDisk))
+        this.#end(voter, false, losesDisk, 20 + this.#random.below(300))
     })
   }
 
   /** Stops a process, and restarts its node after a delay. @param closes whether the store is closed first */
   #end(process: SimulatedProcess, closes: boolean, losesDisk: boolean, downtime = this.#randomDowntime()): void {
+    this.#stop(process, closes, losesDisk)
+    this.#simulation.at(downtime, () => this.#startIfEnded(process.name))
+  }
+
+  #stop(process: SimulatedProcess, closes: boolean, losesDisk: boolean): void {
     const simulation = this.#simulation
-    const { name } = process
     if (closes) simulation.close(process)
     else simulation.kill(process)
-    if (!this.#durable || losesDisk) {
-      simulation.loseDisk(name)
-      if (this.#isMember(name)) this.#lost.add(name)
+    this.#ended.push(process)
+    if (!simulation.options.durable || losesDisk) {
+      simulation.loseDisk(process.name)
+      this.#lost.add(process)
     }
-    simulation.at(downtime, () => this.#startIfEnded(name))
+
+    // Without a proof, the other of a pair would wait for a process that cannot return.
+    if (this.#lost.has(process) || this.#random.chance(0.3)) {
+      simulation.at(this.#random.next() ** 2 * 15_000, () => {
+        for (const other of this.#running) simulation.prove(other, process)
+      })
+    }
   }
 
   #startIfEnded(name: string): void {
@@ -450,9 +409,9 @@ export class ScheduleFaults {
     const simulation = this.#simulation
     simulation.links.unblockAll()
     simulation.links.unmuteAll()
-    for (const process of [...simulation.processes.values()]) {
+    for (const process of this.#running) {
       if (process.paused) simulation.resume(process)
-      if (process.diskFailed) simulation.kill(process)
+      if (process.diskFailed) this.#stop(process, false, false)
     }
     simulation.at(500, () => {
       for (const name of this.#names) this.#startIfEnded(name)

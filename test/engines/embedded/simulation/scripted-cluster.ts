@@ -1,5 +1,6 @@
 import { getOrAdd } from '../../../../src/base/maps.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
+import { SimulatedFounding } from './founding.ts'
 import { type NodeOptions, ScriptedNode } from './scripted-node.ts'
 import type { Transcript } from './transcript.ts'
 
@@ -23,6 +24,7 @@ interface Channel {
 export class ScriptedCluster {
   now = 0
   readonly nodes = new Map<string, ScriptedNode>()
+  readonly founding = new SimulatedFounding()
   readonly #channels = new Map<string, Channel>()
   readonly #transcript: Transcript
 

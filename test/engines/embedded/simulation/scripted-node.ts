@@ -1,14 +1,13 @@
 import type { Save } from '../../../../src/engines/embedded/disk/disk.ts'
 import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/embedded/lifecycle.ts'
-import type { ReplicaAction, ReplicaOptions } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
-import { describeConflict, describeOperation, describeOutcome } from './notation.ts'
+import type { SimulatedFounding } from './founding.ts'
+import { describeOperation, describeOutcome } from './notation.ts'
 import type { SimulatedDisk } from './simulated-disk.ts'
 
 const LEAVE_DEADLINE_MS = 25_000
@@ -34,15 +33,24 @@ interface Surroundings {
   send(from: string, to: string, message: ReplicaMessage): void
   /** @param isRoutine whether a quiet command omits the event */
   report(node: string, text: string, isRoutine?: boolean): void
-  isStaying(node: string): boolean
+  readonly founding: SimulatedFounding
   pausedPeersOf(node: string): string[]
+}
+
+/** A replica also checks its election timeout after each message. A script that holds back a node's timers holds that too. */
+class ScriptedReplica extends VoterReplica {
+  hasOverdueTimers = false
+
+  protected override tickElection(): void {
+    if (!this.hasOverdueTimers) super.tickElection()
+  }
 }
 
 /** One process of a `ScriptedCluster`: a real replica and lifecycle, with the engine's part in executing actions. */
 export class ScriptedNode {
   readonly name: string
   readonly options: NodeOptions
-  readonly replica: Replica
+  readonly replica: ScriptedReplica
   isPaused = false
   isBusy = false
   /** The deadline of a node that is leaving. */
@@ -70,23 +78,25 @@ export class ScriptedNode {
     const log = (_data: object, message?: string): void => cluster.report(name, `logs "${message}"`)
     const host: LifecycleHost = {
       name: 'app',
-      options: { directory: options.disk && `/data/${name}`, members: options.members },
+      options: { directory: options.disk && `/data/${name}` },
       logger: { warn: log, error: log },
-      peers: { isStaying: (peer) => cluster.isStaying(peer), siblings: [] },
+      peers: { isStaying: () => true, siblings: [] },
       changes: { isEmpty: true },
       openQuestions: () => cluster.pausedPeersOf(name).map((subject) => ({ kind: 'greeting', subject })),
-      announceClose() {},
     }
     this.#lifecycle = new StoreLifecycle(this.replica, host, cluster.now)
     this.#lifecycle.opened(cluster.now)
   }
 
-  #createReplica(): Replica {
+  #createReplica(): ScriptedReplica {
     const { compares, disk, life, loader, logEntries, members } = this.options
-    const options: ReplicaOptions = {
+    return new ScriptedReplica({
       self: this.name,
       client: `${this.name}#${life}`,
-      incarnation: life,
+      members,
+      profile: { machine: this.name, user: this.name, program: 'app' },
+      openedAt: WALL_OFFSET_MS + this.#cluster.now,
+      isGuest: false,
       loader,
       heartbeat: 1000,
       lease: 5000,
@@ -95,16 +105,8 @@ export class ScriptedNode {
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
       minComparedBytes: compares ? 0 : Number.POSITIVE_INFINITY,
-      reader: { read: (bytes) => ({ value: decode(bytes), shared: true }) },
-      trusts: () => true,
-    }
-    if (members !== undefined) return new VoterReplica({ ...options, members })
-
-    const sources = {
-      awaitsPeers: (since: number) => this.#lifecycle.awaitsPeers(since),
-      awaitsDirectories: () => false,
-    }
-    return new OpenReplica({ ...options, openedAt: WALL_OFFSET_MS + this.#cluster.now, sources })
+      reader: { read: (bytes) => decode(bytes) },
+    })
   }
 
   get isClosed(): boolean {
@@ -119,7 +121,7 @@ export class ScriptedNode {
   fireTimers(): void {
     const { now } = this.#cluster
     this.#wakeTimes = this.#wakeTimes.filter((at) => at > now)
-    this.#lifecycle.tick(now, false)
+    this.#lifecycle.tick(now)
     if (this.#tickAt > now) return
 
     const delay = this.replica.ticks.tick(now, false, this.replica.acceptsWrites)
@@ -154,16 +156,18 @@ export class ScriptedNode {
   }
 
   close(): void {
-    this.#lifecycle.close(this.#cluster.now, this.leavesAt)
+    this.#lifecycle.close(this.#cluster.now, (this.leavesAt ?? 0) - this.#cluster.now)
   }
 
   /** Ends a turn of the event loop, and runs more turns until the replica has nothing left to do. */
   endTurn(): void {
     const { now } = this.#cluster
+    this.replica.hasOverdueTimers = this.dueAt < now
     let hasSaved: boolean
     do {
       if (this.#lifecycle.phase === 'leaving') this.#lifecycle.handOver((this.leavesAt as number) - now)
       this.#lifecycle.advance(now)
+      this.#cluster.founding.offer(this.replica, now)
       this.replica.flush(now)
       if (this.isClosed) this.replica.close()
 
@@ -186,15 +190,17 @@ export class ScriptedNode {
         return report(`${this.#requests[action.request - 1]} ${describeOutcome(action)}`)
       case 'refused':
         return report(`${this.#requests[action.request - 1]} fails with ${action.code}`)
-      case 'conflict':
-        return report(describeConflict(action.conflict))
+      case 'founded':
+        return report('founds the store')
       case 'leader':
         if (action.name === undefined) return report(`has no leader (${action.lost?.reason})`, true)
         return report(action.name === this.name ? 'leads' : `follows ${action.name}`, true)
       case 'incompatible':
         return report(`excludes ${action.peer}: ${action.reason}`)
-      case 'rewound':
-        throw new Error(`${this.name} has applied an entry that its leader ${action.leader} lacks`)
+      case 'yielded':
+        return report(`yields to ${action.leader}`)
+      case 'split':
+        return report(`stops with ERR_STORE_SPLIT: ${action.reason}`)
       case 'replaced':
         // The table keeps track of the changes until they have been read.
         while (!action.changes.next().done);

@@ -3,15 +3,13 @@ import { errorMessage } from '../../../../src/base/errors.ts'
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
 import { decode, encode, type Term, tuple } from '../../../../src/erlang/term/index.ts'
-import { isIncomplete } from '../../../../src/store/engine/service-history.ts'
-import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../../src/store/engine/service-keys.ts'
+import { HEAD, statePrefix } from '../../../../src/store/engine/service-keys.ts'
 import {
   CallProcessor,
   type CallProcessorHost,
   type ServiceCall,
   type ServiceReply,
 } from '../../../../src/store/services/call-processor.ts'
-import { MergeDelivery, STALLED_MERGE_MS } from '../../../../src/store/services/merge-delivery.ts'
 import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
 import type { ServiceInstance } from '../../../../src/store/services/service.ts'
 import { ServiceState } from '../../../../src/store/services/service-state.ts'
@@ -28,18 +26,7 @@ interface Instance {
   readonly number: number
   readonly process: SimulatedProcess
   readonly processor: CallProcessor
-  readonly merges: MergeDelivery
   readonly writes: Map<number, Parameters<CallProcessorHost['write']>[2]>
-}
-
-/** What a simulated instance knows about its place in the cluster. */
-export interface InstanceContext {
-  /** The state is half replaced, because all nodes that could finish its merge were lost. */
-  readonly isMixed: boolean
-  /** Whether another instance has written since this one started. */
-  isReplaced(): boolean
-  /** See `ServiceContext.isMerging`. */
-  isMerging(): boolean
 }
 
 /** A simulated cluster in which every node is a candidate for one service, and has a real client for it. */
@@ -53,7 +40,8 @@ export abstract class ServiceCluster extends ScheduledCluster {
   readonly #instances = new Map<SimulatedProcess, Instance>()
   readonly #clients = new Map<SimulatedProcess, SimulatedClient>()
 
-  protected abstract createService(state: ServiceState, context: InstanceContext): ServiceInstance
+  /** @param isReplaced whether another instance has written since this one started */
+  protected abstract createService(state: ServiceState, isReplaced: () => boolean): ServiceInstance
   protected abstract clientStarted(process: SimulatedProcess, client: SimulatedClient): void
 
   /** An instance that is left running keeps its `AsyncLocalStorage` enabled, which slows down all later schedules. */
@@ -74,17 +62,8 @@ export abstract class ServiceCluster extends ScheduledCluster {
   // The role
 
   granted(process: SimulatedProcess, _role: Role, key: string, fence: number): void {
-    const { simulation } = this.cluster
-    const deadline = simulation.now + STALLED_MERGE_MS
     this.#holders.set(process, key)
-
-    const start = (): void => {
-      if (this.#holders.get(process) !== key) return
-      const isWaiting = isIncomplete(process.replica.table.read(PREFIX + HEAD)?.bytes)
-      if (isWaiting && simulation.now < deadline) return this.after(process, STEP_MS, start)
-      this.#start(process, key, fence, isWaiting)
-    }
-    start()
+    this.#start(process, key, fence)
   }
 
   lost(process: SimulatedProcess, _role: Role, key: string): void {
@@ -105,7 +84,6 @@ export abstract class ServiceCluster extends ScheduledCluster {
   change(process: SimulatedProcess, { key, entry, version }: TableChange): void {
     const instance = this.#instances.get(process)
     if (key === PREFIX + HEAD) instance?.processor.headChanged(entry && decode(entry.bytes), version)
-    else if (entry !== undefined) instance?.merges.added(key)
   }
 
   /** The members of a disconnected node leave the process group immediately. */
@@ -118,7 +96,6 @@ export abstract class ServiceCluster extends ScheduledCluster {
   #stop(process: SimulatedProcess, key: string): void {
     if (this.#holders.get(process) !== key) return
     this.#instances.get(process)?.processor.end()
-    this.#instances.get(process)?.merges.end()
     this.#instances.delete(process)
     this.#holders.delete(process)
 
@@ -130,7 +107,7 @@ export abstract class ServiceCluster extends ScheduledCluster {
 
   // The service
 
-  #start(process: SimulatedProcess, key: string, fence: number, isMixed: boolean): void {
+  #start(process: SimulatedProcess, key: string, fence: number): void {
     const { simulation } = this.cluster
     const { table } = process.replica
     const number = ++this.started
@@ -141,7 +118,6 @@ export abstract class ServiceCluster extends ScheduledCluster {
     const host: CallProcessorHost = {
       fence,
       id: number,
-      wallClock: () => process.replica.options.wallOffset() + simulation.clock(process),
       read: (name) => decoded(table.read(PREFIX + name)?.bytes),
       has: (name) => table.read(PREFIX + name) !== undefined,
       entries: () => Array.from(stateKeys(process), (name) => [name, host.read(name)]),
@@ -151,7 +127,7 @@ export abstract class ServiceCluster extends ScheduledCluster {
       answer: (client, number, answer) => this.#answer(process, client, number, answer),
       write: (changes, head, done) => {
         const list = Array.from(changes, ([name, value]) => ({
-          key: name.startsWith(SET_ASIDE_PREFIX) ? name : PREFIX + name,
+          key: PREFIX + name,
           bytes: value === undefined ? undefined : encode(value),
           ttl: undefined,
           stale: 0,
@@ -168,34 +144,14 @@ export abstract class ServiceCluster extends ScheduledCluster {
       prefix: PREFIX,
       full: () => undefined,
     })
-    const firstHead = table.read(PREFIX + HEAD)?.origin
+    const firstHead = table.read(PREFIX + HEAD)?.version
     const isReplaced = (): boolean => {
       const head = table.read(PREFIX + HEAD)
-      if (head === undefined || head.origin.equals(firstHead)) return false
+      if (head === undefined || head.version.equals(firstHead)) return false
       return (decoded(head.bytes) as Term[])[2] !== number
     }
-    const isMerging = (): boolean => merges.isPending || process.replica.role === 'joining'
-    const service = this.createService(state, { isMixed, isReplaced, isMerging })
-
-    const merges: MergeDelivery = new MergeDelivery(
-      {
-        service: 'x',
-        merge: service.merge,
-        storeKeys: () => Array.from(table.entries(), ([key]) => key),
-        readBytes: (key) => table.read(key)?.bytes,
-        decode,
-        discarded: () => {},
-        failed: (_count, error) => {
-          this.failure ??= `a merge failed: ${errorMessage(error)}`
-        },
-        takeTurn: () => this.random.chance(0.8),
-        later: (run) => this.after(process, this.random.below(20), run),
-        after: (delay, run) => this.after(process, delay, run),
-      },
-      processor,
-    )
-    this.#instances.set(process, { number, process, processor, merges, writes })
-    merges.start()
+    const service = this.createService(state, isReplaced)
+    this.#instances.set(process, { number, process, processor, writes })
   }
 
   protected after(process: SimulatedProcess, delay: number, run: () => void): void {

@@ -4,19 +4,21 @@ import { type LogEntry, noTerm } from '../../../../src/engines/embedded/replicat
 import type { Snapshot, TableState } from '../../../../src/engines/embedded/replication/log/snapshot.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 
-const EMPTY_META: ReplicaMeta = { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: false }
+const EMPTY_META: ReplicaMeta = { currentTerm: noTerm }
 
 /** The contents of a node's disk, which outlive its process. */
 export class SimulatedDisk {
   #meta: ReplicaMeta | undefined
   #state: TableState | undefined
   #entries: LogEntry[] = []
+  #commitIndex = 0
 
   write(save: Save): void {
     if (save.meta !== undefined) this.#meta = save.meta
     if (save.state !== undefined) {
       this.#state = readAll(save.state)
       this.#entries = []
+      this.#commitIndex = 0
     }
 
     const first = save.entries[0]?.version.sequence
@@ -24,6 +26,7 @@ export class SimulatedDisk {
 
     this.#entries = this.#entries.filter(({ version }) => version.sequence < first)
     this.#entries.push(...save.entries)
+    if (save.commits) this.#commitIndex = first + save.entries.length - 1
   }
 
   /** Returns what a restarted node reads. Undefined if nothing has been written. */
@@ -33,7 +36,17 @@ export class SimulatedDisk {
       meta: this.#meta ?? EMPTY_META,
       state: this.#state && { ...this.#state, entries: new Map(this.#state.entries) },
       entries: [...this.#entries],
+      commitIndex: this.#commitIndex,
     }
+  }
+
+  clone(): SimulatedDisk {
+    const clone = new SimulatedDisk()
+    clone.#meta = this.#meta
+    clone.#state = this.#state
+    clone.#entries = [...this.#entries]
+    clone.#commitIndex = this.#commitIndex
+    return clone
   }
 
   /** Whether the snapshot or the log has a value for this key. */
@@ -48,6 +61,6 @@ function readAll(snapshot: Snapshot): TableState {
   const entries = new Map<string, StoredEntry>()
   while (!snapshot.done) for (const entry of snapshot.next(3, 1000)) entries.set(entry.key, entry)
   snapshot.close()
-  const { lastIncluded, vector, sessions } = snapshot
-  return { lastIncluded, entries, vector, sessions }
+  const { header, lastIncluded, vector, sessions } = snapshot
+  return { lastIncluded, entries, vector, sessions, header }
 }

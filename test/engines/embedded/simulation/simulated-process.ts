@@ -1,13 +1,14 @@
 import { ChangeQueue } from '../../../../src/engines/embedded/change-queue.ts'
 import type { Save } from '../../../../src/engines/embedded/disk/disk.ts'
 import type { StoreLifecycle } from '../../../../src/engines/embedded/lifecycle.ts'
+import { ReadIndex } from '../../../../src/engines/embedded/read-index.ts'
 import type { FullTransfer, LeaderChange, Saved } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { CacheLimits } from '../../../../src/engines/embedded/replication/log/eviction.ts'
 import type { LogEntry, Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/embedded/replication/log/table.ts'
-import type { DataSources } from '../../../../src/engines/embedded/replication/open/leadership-guard.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
+import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
+import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { SimulatedDisk } from './simulated-disk.ts'
 
 /** Breaks a simulated cluster, to test that the checks notice it. */
 export interface Mutation {
@@ -17,6 +18,8 @@ export interface Mutation {
   readonly load?: (saved: Saved | undefined, name: string) => Saved | undefined
   /** Changes a save before it is written. */
   readonly save?: (save: PendingSave) => PendingSave
+  /** Changes a new replica. */
+  readonly patch?: (replica: VoterReplica) => void
 }
 
 /** A save that has not reached the disk yet. */
@@ -38,8 +41,6 @@ export interface SimulationOptions {
   readonly latency?: number
   /** The maximum time until a node notices a closed connection. Defaults to 100. */
   readonly notice?: number
-  /** Where a replica without members looks for data before it leads. Default: nowhere. */
-  readonly sources?: ((name: string) => DataSources) | undefined
   /** The limits of the store. Default: none. */
   readonly cache?: CacheLimits
   /** Whether tables of any size are compared before they are transferred. Default: they never are. */
@@ -48,11 +49,18 @@ export interface SimulationOptions {
   readonly logEntries: number
 }
 
+/** What distinguishes one process from the others. By default, each has its own machine and the disk of its name. */
+export interface ProcessOptions {
+  readonly machine?: string
+  /** `null` for memory. */
+  readonly disk?: SimulatedDisk | null
+  readonly program?: string
+}
+
 /** Receives the events of a simulation. */
 export interface SimulationObserver {
   applied(process: SimulatedProcess, entry: LogEntry): void
   change(process: SimulatedProcess, change: TableChange): void
-  conflict(process: SimulatedProcess, conflict: TableConflict): void
   settled(process: SimulatedProcess, request: number, outcome: Outcome, written: Uint8Array | undefined): void
   refused(process: SimulatedProcess, request: number, code: string): void
   lease(process: SimulatedProcess, request: number, verdict: LeaseVerdict): void
@@ -62,8 +70,9 @@ export interface SimulationObserver {
   sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void
   down(process: SimulatedProcess, peer: string): void
   fullTransfer?(process: SimulatedProcess, transfer: FullTransfer): void
-  /** A member discards committed entries. Without a {@link Mutation}, that fails the simulation. */
-  rewound?(process: SimulatedProcess): void
+  /** A node gives up its history. Without this method, that fails the simulation, as does a split. */
+  yielded?(process: SimulatedProcess): void
+  split?(process: SimulatedProcess): void
   /** Called before the first event of a process. */
   started?(process: SimulatedProcess): void
   /** Another node accepts writes; undefined: none is known. */
@@ -75,12 +84,15 @@ export class SimulatedProcess {
   readonly name: string
   /** The incarnation of the store, as in its requests. */
   readonly client: string
-  readonly replica: Replica
+  readonly replica: VoterReplica
   readonly changes: ChangeQueue
+  readonly reads: ReadIndex
   readonly rate: number
   readonly offset: number
   /** Set in schedules that depend on readiness or on leaving. */
   lifecycle: StoreLifecycle | undefined
+  /** Undefined in memory. */
+  disk: SimulatedDisk | undefined
   alive = true
   paused = false
   /** When it was last resumed, in simulated time. */
@@ -102,15 +114,13 @@ export class SimulatedProcess {
   constructor(
     name: string,
     client: string,
-    replica: Replica,
+    replica: VoterReplica,
     rate: number,
     offset: number,
     observer: SimulationObserver,
   ) {
-    this.changes = new ChangeQueue({
-      change: (change) => observer.change(this, change),
-      conflict: (conflict) => observer.conflict(this, conflict),
-    })
+    this.changes = new ChangeQueue((change) => observer.change(this, change))
+    this.reads = new ReadIndex(replica, (to, message) => replica.send(to, message))
     this.name = name
     this.client = client
     this.replica = replica

@@ -1,19 +1,13 @@
-import { isReadMessage, ReadIndex } from '../../../../src/engines/embedded/read-index.ts'
-import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'
 
-/**
- * Runs strict reads through the real {@link ReadIndex}, and checks that each includes the writes that were acknowledged
- * before it began. A schedule passes its observer's events on to the methods of the same names.
- */
+/** Makes strict reads, and checks that each includes the writes that any client had seen before it began. */
 export class SimulatedReads {
   /** The number of reads that have completed. */
   confirmed = 0
   readonly #simulation: StoreSimulation
   readonly #fail: (message: string) => never
-  readonly #indexes = new Map<SimulatedProcess, ReadIndex>()
   readonly #pending = new Set<{ readonly process: SimulatedProcess }>()
   /** The latest version that any client has seen. */
   #latest: Version | undefined
@@ -27,20 +21,16 @@ export class SimulatedReads {
     if (process.paused) return
     const required = this.#latest
     const read = { process }
-    const resolve = (): void => {
+    this.#pending.add(read)
+    this.#simulation.catchUp(process, () => {
       const { lastApplied, vector } = process.replica.table
       if (required !== undefined && !vector.covers(required)) {
         this.#fail(`a stale read on ${process.client} has ${lastApplied}, but ${required} was seen before it began`)
       }
       this.#pending.delete(read)
       this.confirmed++
-      // Without members, a read can see a write that is never acknowledged.
-      if (this.#simulation.members !== undefined) this.#seen(lastApplied)
-    }
-
-    this.#pending.add(read)
-    const result = { resolve, reject: () => void this.#pending.delete(read) }
-    this.#simulation.handle(process, () => this.#indexes.get(process)?.add(new AbortController().signal, result))
+      this.seen(lastApplied)
+    })
   }
 
   /** Checks that no read is stuck. Call it when the cluster has recovered. */
@@ -48,27 +38,8 @@ export class SimulatedReads {
     for (const { process } of this.#pending) if (process.alive) this.#fail(`a read on ${process.client} has no answer`)
   }
 
-  started(process: SimulatedProcess): void {
-    const { replica } = process
-    const index = new ReadIndex(replica, (to, message) => replica.send(to, message))
-    this.#indexes.set(process, index)
-
-    const flush = replica.flush.bind(replica)
-    replica.flush = (now) => {
-      flush(now)
-      index.advance()
-    }
-  }
-
-  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
-    if (isReadMessage(message)) this.#indexes.get(process)?.receive(from, message)
-  }
-
-  settled(version: Version): void {
-    this.#seen(version)
-  }
-
-  #seen(version: Version): void {
+  /** Call it for each acknowledged write. */
+  seen(version: Version): void {
     if (this.#latest === undefined || version.compare(this.#latest) > 0) this.#latest = version
   }
 }

@@ -1,4 +1,3 @@
-import type { Clock } from '../../../../src/base/clock.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import type { StoreLifecycle } from '../../../../src/engines/embedded/lifecycle.ts'
 import type { RemainingWork } from '../../../../src/erlang/peers/connector.ts'
@@ -7,13 +6,10 @@ import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'
 
 interface LeaveOptions {
-  readonly deadlineMs?: number | undefined
   /** How long the store's roles take to stop. */
   readonly rolesMs?: number
   /** Whether the store participates in the shutdown. Default true. */
   readonly handsOver?: boolean
-  /** Whether the store waits for the confirmation of its last writes. Default true. */
-  readonly seals?: boolean
 }
 
 /** Takes simulated processes through the real shutdown sequence, and carries their announcements. */
@@ -34,10 +30,10 @@ export class SimulatedShutdowns {
 
   /** @param application stands for the node's calls and actors */
   leave(process: SimulatedProcess, application: ShutdownParticipant, options: LeaveOptions): void {
-    const { deadlineMs, handsOver = true, rolesMs = 0, seals = true } = options
+    const { handsOver = true, rolesMs = 0 } = options
     const { name, replica } = process
     const lifecycle = process.lifecycle as StoreLifecycle
-    const clock = this.#clockOf(process)
+    const clock = this.#simulation.clockOf(process)
 
     let announced: RemainingWork = 'none'
     const shutdown = new Shutdown({
@@ -62,9 +58,9 @@ export class SimulatedShutdowns {
     })
 
     // A schedule runs synchronously, so the promises stay unused.
-    void shutdown.run(deadlineMs, () => {
+    void shutdown.run(undefined, () => {
       clock.after(Math.min(rolesMs, shutdown.terminateMs), () => {
-        lifecycle.close(clock.now(), clock.now() + (seals ? shutdown.confirmMs : 0))
+        lifecycle.close(clock.now(), shutdown.confirmMs)
         if (lifecycle.phase === 'closed') this.#simulation.close(process)
       })
       return new Promise(() => {})
@@ -83,17 +79,5 @@ export class SimulatedShutdowns {
       )
     }
     return unanswered
-  }
-
-  #clockOf(process: SimulatedProcess): Clock {
-    const simulation = this.#simulation
-    return {
-      now: () => simulation.clock(process),
-      after: (delay, callback) => {
-        let isCanceled = false
-        simulation.at(delay, () => simulation.handle(process, () => isCanceled || callback()))
-        return { cancel: () => (isCanceled = true) }
-      },
-    }
   }
 }

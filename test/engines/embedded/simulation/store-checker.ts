@@ -6,22 +6,20 @@ import type {
   Write,
 } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/embedded/replication/log/table.ts'
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
 import { breakDisks } from './disk-faults.ts'
-import { ResentWrites } from './resent-writes.ts'
-import { type FaultOptions, ScheduleFaults } from './schedule-faults.ts'
+import { ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
-import { CounterWatch, LeaseWatch, OwnKeys, SHORTEST_HOLD, StoreHistory, ValueFates } from './store-guarantees.ts'
+import { CounterWatch, LeaseWatch, OwnKeys, SHORTEST_HOLD, StoreHistory } from './store-guarantees.ts'
 import { StoreSimulation } from './store-simulation.ts'
 
 /** Options of {@link checkSchedule}. */
-export interface ScheduleOptions extends Pick<FaultOptions, 'basicFaults'> {
+export interface ScheduleOptions {
   readonly seed: number
-  /** Whether the store has members. */
-  readonly voters: boolean
+  /** Whether the store has `members`. Otherwise, its voters manage themselves. */
+  readonly hasMembers: boolean
   /** Whether the nodes have disks. */
   readonly durable: boolean
   /** Whether disks fail and stall frequently. */
@@ -38,7 +36,6 @@ export interface ScheduleReport {
   readonly refused: number
   readonly faults: Readonly<Record<string, number>>
   readonly epochs: number
-  readonly conflicts: number
   readonly leases: number
   readonly increments: number
 }
@@ -81,14 +78,12 @@ const LAST_WRITES = 10_000
  *
  * It checks these guarantees.
  *
- * - With members, while at most a minority of them has lost its state: no acknowledged write is lost. All replicas
- *   apply the same operations at the same indexes. An operation comes after all that were acknowledged before it was
- *   requested. It is applied once, with the reported outcome. The version of a key that a node shows never goes back.
- * - Without members: in the end, all nodes have the same values. Each value is among them, was overwritten, or is in a
- *   conflict event. A resent write does not return after it was replaced, and a refused one does not delete its keys.
- * - Always: an acknowledged write is undone only by another write of the same key. A loader grants one lease per key at
- *   a time. An increment adds to the value that its key has, once, and returns the sum. In the end, all nodes can
- *   write.
+ * - No acknowledged write is lost, and all replicas apply the same operations at the same indexes.
+ * - An operation comes after all that were acknowledged before it was requested. It is applied once, with the reported
+ *   outcome. The version of a key that a node shows never goes back.
+ * - A loader grants one lease per key at a time.
+ * - An increment adds to the value that its key has, once, and returns the sum.
+ * - In the end, all nodes can write.
  *
  * @throws ScheduleError
  */
@@ -101,7 +96,6 @@ class Schedule implements SimulationObserver {
   readonly #random: Random
   readonly #simulation: StoreSimulation
   readonly #names: readonly string[]
-  readonly #members: readonly string[] | undefined
   readonly #history: StoreHistory
   readonly #pending = new Map<string, Pending>()
   readonly #settled = new Map<string, Outcome>()
@@ -109,9 +103,7 @@ class Schedule implements SimulationObserver {
   readonly #leases: LeaseWatch
   readonly #counter: CounterWatch
   readonly #faults: ScheduleFaults
-  readonly #fates: ValueFates
   readonly #own: OwnKeys
-  readonly #resent: ResentWrites
   readonly #leaseKeys = new Map<string, string>()
   readonly #epochs = new Set<string>()
   /** The writes that were requested after the faults. */
@@ -125,18 +117,18 @@ class Schedule implements SimulationObserver {
     this.#options = options
     this.#random = new Random(options.seed ^ 0x5bd1e995)
     const random = this.#random
-    const voters = options.voters ? random.pick([3, 3, 3, 5, 5, 1, 2]) : 0
-    const others = options.voters ? random.below(3) : 2 + random.below(4)
+    const voters = options.hasMembers ? random.pick([3, 3, 3, 5, 5, 1, 2]) : 0
+    const others = options.hasMembers ? random.below(3) : 2 + random.below(5)
     this.#names = Array.from({ length: voters + others }, (_, i) => `n${i}`)
-    this.#members = options.voters ? this.#names.slice(0, voters) : undefined
+    const members = options.hasMembers ? this.#names.slice(0, voters) : undefined
 
-    const eligible = this.#members ?? this.#names
+    const eligible = members ?? this.#names
     const loader = random.pick([undefined, undefined, eligible.slice(0, 1), eligible.slice(0, 2)])
     this.#simulation = new StoreSimulation(
       {
         seed: options.seed,
         names: this.#names,
-        members: this.#members,
+        members,
         loader,
         durable: options.durable,
         lag: options.lag ?? (options.seed % 3 === 0 ? 10 : 0),
@@ -147,17 +139,14 @@ class Schedule implements SimulationObserver {
       this,
     )
 
-    const { durable, basicFaults } = options
-    const [simulation, names, members] = [this.#simulation, this.#names, this.#members]
-    this.#faults = new ScheduleFaults({ simulation, random, names, members, durable, basicFaults })
+    const simulation = this.#simulation
+    this.#faults = new ScheduleFaults(simulation, random)
 
     const fail = (message: string): never => this.#fail(message)
     this.#leases = new LeaseWatch((process) => simulation.clock(process), fail)
     this.#counter = new CounterWatch(fail)
     this.#history = new StoreHistory(fail)
-    this.#fates = new ValueFates(fail)
     this.#own = new OwnKeys(fail)
-    this.#resent = new ResentWrites(fail)
   }
 
   run(): ScheduleReport {
@@ -177,16 +166,13 @@ class Schedule implements SimulationObserver {
     this.#checkAnswered()
     this.#deliverLastEntry()
     this.#checkEqual()
-    for (const { replica } of simulation.processes.values()) this.#counter.check(replica.table.read(COUNTER))
     this.#own.check(simulation.processes.values())
-    if (this.#members === undefined) this.#fates.check(simulation.processes.values())
-    else this.#history.check(this.#settled, simulation.processes.values(), this.#highestAcknowledged)
+    this.#history.check(this.#settled, simulation.processes.values(), this.#highestAcknowledged)
     return {
       acknowledged: this.#acknowledged,
       refused: this.#refusals,
       faults: this.#faults.counts,
       epochs: this.#epochs.size,
-      conflicts: this.#fates.conflicts,
       leases: this.#leases.granted,
       increments: this.#counter.added,
     }
@@ -297,33 +283,18 @@ class Schedule implements SimulationObserver {
   applied(process: SimulatedProcess, entry: LogEntry): void {
     this.#epochs.add(`${entry.version.epoch} ${entry.version.loader}`)
     this.#counter.applied(process, entry)
-    this.#resent.applied(entry)
-    if (this.#members === undefined) return
     this.#history.applied(process, entry)
   }
 
   change(process: SimulatedProcess, change: TableChange): void {
     const { key, version, cause } = change
     const place = `${process.client} ${key}`
-    // Without members, a value that one side of a partition has deleted can come back from the other side, with its old
-    // version.
-    const shown = this.#members === undefined ? undefined : this.#shown.get(place)
-
+    const shown = this.#shown.get(place)
     if (shown !== undefined && version.compare(shown) < 0) {
       this.#fail(`${process.client} shows ${key} at ${version} after ${shown} (${cause})`)
     }
 
     this.#shown.set(place, version)
-    this.#own.change(process, change)
-    if (this.#members === undefined && key === COUNTER) this.#counter.change(process, change)
-    if (this.#members === undefined && hasFate(key)) this.#fates.change(process, change)
-    if (hasFate(key)) this.#resent.change(process, change)
-  }
-
-  conflict(process: SimulatedProcess, conflict: TableConflict): void {
-    if (hasFate(conflict.key)) this.#resent.conflict(process, conflict)
-    if (conflict.key === COUNTER) this.#counter.conflict(conflict)
-    if (hasFate(conflict.key)) this.#fates.conflict(conflict)
   }
 
   settled(process: SimulatedProcess, request: number, outcome: Outcome, written: Uint8Array | undefined): void {
@@ -332,11 +303,9 @@ class Schedule implements SimulationObserver {
     this.#counter.settled(id, outcome, written)
     this.#settled.set(id, outcome)
     this.#own.settled(process.client, request)
-    this.#resent.settled(process, request, outcome)
 
     const pending = this.#pending.get(id)
     this.#pending.delete(id)
-    if (this.#members === undefined) return
 
     const { sequence } = outcome.version
     if (pending !== undefined && sequence <= pending.acknowledged) {
@@ -419,10 +388,8 @@ class Schedule implements SimulationObserver {
   }
 
   #checkFormed(): void {
-    if (this.#members === undefined) return
-    for (const name of this.#members) {
-      const { replica } = this.#simulation.processes.get(name) as SimulatedProcess
-      if (!(replica as VoterReplica).recovered) this.#fail(`${name} is not ready after ${STARTUP} ms`)
+    for (const { name, replica } of this.#simulation.processes.values()) {
+      if (!replica.ready) this.#fail(`${name} is not ready after ${STARTUP} ms`)
     }
   }
 
@@ -439,7 +406,8 @@ class Schedule implements SimulationObserver {
     const [first, ...others] = [...this.#simulation.processes.values()]
     if (first === undefined) return
     for (const process of [first, ...others]) {
-      if (process.replica.leader === undefined) this.#fail(`${process.client} has no loader after the faults`)
+      const { leader, missing } = process.replica
+      if (leader === undefined) this.#fail(`${process.client} has no loader after the faults: ${missing}`)
     }
     const expected = contents(first)
     for (const other of others) {
@@ -451,11 +419,6 @@ class Schedule implements SimulationObserver {
   #fail(message: string): never {
     throw new ScheduleError(this.#options.seed, `${message} (at ${Math.round(this.#simulation.now)} ms)`)
   }
-}
-
-/** Other keys are checked separately. */
-function hasFate(key: string): boolean {
-  return key !== COUNTER && !OwnKeys.isOne(key)
 }
 
 function contents({ replica }: SimulatedProcess): string {

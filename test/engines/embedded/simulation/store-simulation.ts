@@ -1,19 +1,21 @@
 // This folder simulates clusters of stores. `schedule-faults.ts` breaks them at random. Each checker runs one random
-// schedule, and throws if a client sees what a store, a role, a service, a queue or an actor must not do.
+// schedule, and throws if a client sees what a store, a role, a service or an actor must not do.
 
 import type { Clock, Timer } from '../../../../src/base/clock.ts'
-import type { ReplicaAction, ReplicaOptions } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import { getOrAdd } from '../../../../src/base/maps.ts'
+import { isReadMessage } from '../../../../src/engines/embedded/read-index.ts'
+import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { OpenReplica } from '../../../../src/engines/embedded/replication/open/open-replica.ts'
 import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
 import { Random } from '../../../support/random.ts'
 import { type LinksHost, SimulatedLinks } from '../../../support/simulated-links.ts'
+import { SimulatedFounding } from './founding.ts'
 import { PatchedTables } from './patched-tables.ts'
 import { SimulatedDisk } from './simulated-disk.ts'
 import {
   type PendingSave,
+  type ProcessOptions,
   SimulatedProcess,
   type SimulationObserver,
   type SimulationOptions,
@@ -22,6 +24,7 @@ import { SimulatedTime } from './simulated-time.ts'
 
 const TICK = 250
 const STALL_MS = 10_000
+const NEVER_ABORTED = new AbortController().signal
 
 /**
  * A cluster of replicas with simulated time, clocks, disks and connections, and the faults that can happen to them. The
@@ -34,6 +37,7 @@ export class StoreSimulation {
   readonly links: SimulatedLinks
   /** The `members` option for nodes that start from now on. */
   members: readonly string[] | undefined
+  readonly founding = new SimulatedFounding()
   readonly #patched = new PatchedTables()
   readonly #observer: SimulationObserver
   readonly #time = new SimulatedTime()
@@ -89,7 +93,7 @@ export class StoreSimulation {
 
   // Starts and faults
 
-  start(name: string): SimulatedProcess {
+  start(name: string, { disk: given, machine = name, program = 'app' }: ProcessOptions = {}): SimulatedProcess {
     const { loader, durable, lag = 0, logEntries, mutation } = this.options
     const { members } = this
     const client = `${name}#${++this.#lives}`
@@ -98,55 +102,46 @@ export class StoreSimulation {
     const wallOffset = 1_700_000_000_000 - offset + this.random.below(10_000)
     this.#wallOffsets.set(name, wallOffset)
 
-    const found = this.#disks.get(name)?.load()
+    const ownDisk = (): SimulatedDisk => getOrAdd(this.#disks, name, () => new SimulatedDisk())
+    const disk = given === undefined ? (durable ? ownDisk() : undefined) : (given ?? undefined)
+    const found = disk?.load()
     const saved = mutation?.load === undefined ? found : mutation.load(found, name)
-    const options: ReplicaOptions = {
+    const replica = new VoterReplica({
       self: name,
       client,
+      members,
+      profile: { machine, user: machine, program },
+      openedAt: Math.floor(1_700_000_000_000 + this.now),
+      isGuest: false,
       loader,
       lag,
       heartbeat: 1000,
       lease: 5000,
       wallOffset: () => this.#wallOffsets.get(name) as number,
-      durable: durable && (members === undefined || members.includes(name)),
+      durable: disk !== undefined,
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
-      mergeBatchSize: 5,
+      comparedPerTurn: 5,
       minComparedBytes: this.options.compares ? 0 : Number.POSITIVE_INFINITY,
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
-      trusts: () => true,
-      // Unrelated to the previous incarnation, because a node's clock can be anything after a restart.
-      incarnation: 1_000_000 + offset * 1000 + this.#lives,
-    }
-    const restored = (replica: Replica): Replica => {
-      if (saved !== undefined) replica.restore(saved)
-      return replica
-    }
-    const replica =
-      members === undefined
-        ? restored(
-            new OpenReplica({
-              ...options,
-              openedAt: 1000 + this.random.below(1000),
-              sources: this.options.sources?.(name),
-            }),
-          )
-        : restored(new VoterReplica({ ...options, members }))
-    replica.actions = []
+    })
+    mutation?.patch?.(replica)
 
     const process = new SimulatedProcess(name, client, replica, rate, offset, this.#observer)
+    process.disk = disk
     const apply = replica.table.apply.bind(replica.table)
     replica.table.apply = (entry) => {
       this.#observer.applied(process, entry)
       return apply(entry)
     }
 
+    if (saved !== undefined) replica.restore(saved)
+    replica.actions = []
     if (this.options.compares) this.#patched.watch(process)
 
     this.processes.set(name, process)
     this.#observer.started?.(process)
-    if (!this.#disks.has(name)) this.#disks.set(name, new SimulatedDisk())
 
     // As if another process could still write to the files.
     if (saved !== undefined && this.#lives % 3 === 0) this.handle(process, (now) => replica.saveSnapshot(now))
@@ -160,7 +155,7 @@ export class StoreSimulation {
     process.alive = false
     this.processes.delete(process.name)
     const written = process.saving ? this.random.below(Math.min(process.saves.length, 3) + 1) : 0
-    for (const save of process.saves.slice(0, written)) this.#write(process.name, save)
+    for (const save of process.saves.slice(0, written)) this.#write(process, save)
     this.links.disconnect(process.name)
   }
 
@@ -170,9 +165,15 @@ export class StoreSimulation {
     process.replica.flush(this.clock(process))
     process.replica.close()
     this.#act(process)
-    this.links.disconnectLater(process.name, 50)
+    // After `leave()`, a node closes its connections only once it has sent everything.
+    this.links.disconnectLater(process.name, process.lifecycle === undefined ? 50 : 1 + (this.options.latency ?? 400))
     process.alive = false
     this.processes.delete(process.name)
+  }
+
+  /** Gives a process the proof that another one has exited. */
+  prove(process: SimulatedProcess, { client, name }: SimulatedProcess): void {
+    this.handle(process, (now) => process.replica.peerExited(name, client, now))
   }
 
   loseDisk(name: string): void {
@@ -267,6 +268,11 @@ export class StoreSimulation {
     return request
   }
 
+  /** Makes a consistent read: `then` runs once the process has every write that was acknowledged before. */
+  catchUp(process: SimulatedProcess, then: () => void): void {
+    this.handle(process, () => process.reads.add(NEVER_ABORTED, { resolve: then, reject: () => {} }))
+  }
+
   /** Runs a function in a process, immediately or when the process is resumed. */
   handle(process: SimulatedProcess, run: (now: number) => void, from?: string): void {
     if (!process.alive) return
@@ -299,8 +305,13 @@ export class StoreSimulation {
     process.changes.deliver(1 + this.random.below(20))
     process.lifecycle?.advance(this.clock(process))
     if (process.lifecycle?.phase === 'closed') return this.close(process)
+    this.founding.offer(process.replica, this.clock(process))
     process.replica.flush(this.clock(process))
     this.#act(process)
+    if (!process.paused) {
+      process.reads.advance()
+      this.#act(process)
+    }
     if (process.replica.busy || !process.changes.isEmpty) this.handle(process, () => {})
   }
 
@@ -309,7 +320,7 @@ export class StoreSimulation {
     this.handle(process, (now) => {
       const { replica } = process
       if (process.lifecycle === undefined) replica.tick(now)
-      else process.lifecycle.tick(now, false)
+      else process.lifecycle.tick(now)
       replica.reportReads()
       this.#tickAfter(process, replica.ticks.tick(now, this.#isQuiet(process, now), replica.acceptsWrites))
     })
@@ -357,7 +368,6 @@ export class StoreSimulation {
         return this.#observer.leaseLost(process, action.request)
       case 'change':
       case 'replaced':
-      case 'conflict':
         return process.changes.add(action)
       case 'leader':
         return this.#observer.leader?.(process, action.name, action.lost)
@@ -367,9 +377,10 @@ export class StoreSimulation {
         })
       case 'full-transfer':
         return this.#observer.fullTransfer?.(process, action)
-      case 'rewound':
-        if (this.options.mutation !== undefined) return this.#observer.rewound?.(process)
-        throw new Error(`${process.name} has applied an entry that its leader ${action.leader} lacks`)
+      case 'yielded':
+      case 'split':
+        if (this.#observer[action.kind] === undefined) throw new Error(`${process.client} has another history`)
+        return this.#observer[action.kind]?.(process)
       case 'incompatible':
         throw new Error(`${process.name} excludes ${action.peer}: ${action.reason}`)
     }
@@ -386,6 +397,7 @@ export class StoreSimulation {
       if (receiver === undefined) return
       const receive = (now: number): void => {
         this.#observer.delivered(receiver, process.name, message)
+        if (isReadMessage(message)) return receiver.reads.receive(process.name, message, now)
         receiver.replica.receive(process.name, message, now)
         this.#patched.check(process, receiver, message)
       }
@@ -418,7 +430,7 @@ export class StoreSimulation {
     const finish = (): void => {
       process.saving = false
       if (!process.alive) return
-      for (const save of saves) this.#write(process.name, save)
+      for (const save of saves) this.#write(process, save)
       if (process.diskFailed) return
       process.saves = process.saves.slice(saves.length)
       const { id } = saves.at(-1) as PendingSave
@@ -437,8 +449,8 @@ export class StoreSimulation {
     })
   }
 
-  #write(name: string, given: PendingSave): void {
+  #write({ disk }: SimulatedProcess, given: PendingSave): void {
     const save = this.options.mutation?.save?.(given) ?? given
-    this.#disks.get(name)?.write(save)
+    disk?.write(save)
   }
 }

@@ -2,7 +2,7 @@ import type { ReplicaMessage } from '../../../../src/engines/embedded/replicatio
 import { describeMessage } from './notation.ts'
 
 /** The messages that nodes repeat on a timer. */
-const PERIODIC = new Set(['append', 'appended', 'hello', 'recover', 'recover-reply', 'vote-request', 'vote'])
+const PERIODIC = new Set(['append', 'appended', 'hello', 'vote-request', 'vote'])
 
 /**
  * - `all`: every message and event, except for a hello that repeats the previous one.

@@ -5,7 +5,7 @@ import type { Store } from '../../../../src/store/store.ts'
 import type { StoreOptions } from '../../../../src/store/store-options.ts'
 import type { Expectation } from '../../../../src/testing/conformance.ts'
 
-import { HeldComputation, keepSettings, never, type StoreTrial, summarize, until, wait } from './trial.ts'
+import { HeldComputation, keepSettings, type StoreTrial, summarize, until, wait } from './trial.ts'
 
 /** Expiry, watches, options, and nodes that join or leave. */
 export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
@@ -107,7 +107,7 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
       for (const keep of keepSettings(trial)) {
         const [a, b] = await trial.stores({ name: `keep-${keep}`, keep, functions: { from } })
         await a.define('sum', (x: number, y: number) => x + y)
-        strictEqual(await b.call('sum', [1, 4], never), 5)
+        strictEqual(await b.run('sum', [1, 4]), 5)
       }
     },
   },

@@ -9,15 +9,10 @@ const TONES: Readonly<Record<StoreNode['role'], Tone>> = {
   follower: 'good',
   recovering: 'warn',
   joining: 'warn',
-  alone: 'bad',
   closed: 'plain',
 }
 
-const number = (
-  id: 'size' | 'computed' | 'stale' | 'failed' | 'conflicts',
-  label: string,
-  hint: string,
-): Column<StoreNode> => ({
+const number = (id: 'size' | 'computed' | 'stale' | 'failed', label: string, hint: string): Column<StoreNode> => ({
   id,
   label,
   hint,
@@ -56,7 +51,6 @@ const COLUMNS: readonly Column<StoreNode>[] = [
   number('computed', 'Computed', 'Values computed on this node'),
   number('stale', 'Stale', 'Reads that returned a stale value'),
   number('failed', 'Failed', 'Computations that failed'),
-  number('conflicts', 'Conflicts', 'Conflicting values discarded after a partition'),
 ]
 
 /** The nodes that have the store open, with their roles. */

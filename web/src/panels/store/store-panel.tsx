@@ -59,7 +59,7 @@ export function StorePanel() {
 }
 
 function Facts({ store }: { readonly store: StoreView }) {
-  const { engine, server, remote, loader, split, epoch, size, members, queues } = store
+  const { engine, server, remote, loader, epoch, size, members, queues } = store
   return (
     <p class="badges">
       <Badge tone="indigo">engine: {engine}</Badge>
@@ -70,7 +70,6 @@ function Facts({ store }: { readonly store: StoreView }) {
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
       </Badge>
       <Badge>epoch {epoch}</Badge>
-      {split && <Badge tone="bad">nodes report different loaders</Badge>}
       {members.length > 0 && <Badge>members: {members.map(shortName).join(', ')}</Badge>}
     </p>
   )

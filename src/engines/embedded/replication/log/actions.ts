@@ -10,12 +10,20 @@ import type { TableEvent } from './table.ts'
 /** The persistent state of a replica, apart from its log and table. */
 export interface ReplicaMeta {
   readonly currentTerm: RaftTerm
-  /** Increases each time the voter loses its state. */
-  readonly incarnation: number
-  /** The latest known incarnation of each voter. */
-  readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
-  /** See `Voter.recovered`. */
-  readonly recovered: boolean
+  /** Undefined in files from 1.x. */
+  readonly copy?: SavedCopy | undefined
+  /** Only in files from 1.x: the directory has every entry that it has acknowledged. */
+  readonly recovered?: boolean | undefined
+}
+
+/** The identity of a directory's data: see `Copy`. */
+export interface SavedCopy {
+  readonly storeId: string | undefined
+  readonly replaces: readonly string[]
+  /** Empty if the directory may have lost something that it has acknowledged. */
+  readonly ids: readonly string[]
+  /** The process that saved it. */
+  readonly client: string
 }
 
 /** The state that a replica loads from disk at startup. */
@@ -26,6 +34,8 @@ export interface Saved {
   readonly entries: readonly LogEntry[]
   /** The entries up to this index are known to be committed. */
   readonly commitIndex?: number
+  /** The member that has used the directory under 1.x. */
+  readonly member?: string | undefined
 }
 
 /**
@@ -43,6 +53,8 @@ export type ReplicaAction =
       readonly meta: ReplicaMeta | undefined
       readonly state: Snapshot | undefined
       readonly entries: readonly LogEntry[]
+      /** The entries are committed as soon as they are on this disk, which must remember that. */
+      readonly commits?: boolean
     }
   | {
       readonly kind: 'settled'
@@ -60,22 +72,24 @@ export type ReplicaAction =
   /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
   | ({ readonly kind: 'full-transfer' } & FullTransfer)
-  /** This member will replace its data with the leader's, which lacks some of its committed writes. */
-  | { readonly kind: 'rewound'; readonly leader: string }
+  /** This copy has met another history, and has given up its own without losing a persistent write. */
+  | { readonly kind: 'yielded'; readonly leader: string }
+  /** See `Replica.split`. */
+  | { readonly kind: 'split'; readonly reason: string }
+  /** This node has founded a store. */
+  | { readonly kind: 'founded' }
   /** The peer cannot join the store, because its options differ or its messages are invalid. */
   | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
 
-/** A transfer of a whole table between this leader and a peer, although the table is large enough to be compared. */
+/** A transfer of a whole table from this leader to a peer, although the table is large enough to be compared. */
 export interface FullTransfer {
   readonly peer: string
-  /** The peer lists its keys for a merge. Otherwise it receives a snapshot. */
-  readonly isForMerge: boolean
   readonly reason: FullTransferReason
 }
 
 /** The reason a request was rejected. */
 export interface Refusal {
-  readonly code: RefusalCode | 'ERR_NO_LOADER'
+  readonly code: RefusalCode | 'ERR_NO_LOADER' | 'ERR_STORE_SPLIT'
   readonly message: string
 }
 
@@ -106,16 +120,10 @@ export interface ReplicaOptions {
   readonly reader: ValueReader
   /** Undefined if the store has no size limits. */
   readonly cache?: CacheLimits | undefined
-  /**
-   * Maximum number of entries per step of a merge or a comparison. Simulations set it because their stores are small.
-   */
-  readonly mergeBatchSize?: number | undefined
+  /** Maximum number of entries per step of a comparison. Simulations set it because their stores are small. */
+  readonly comparedPerTurn?: number | undefined
   /** The size from which a table is compared before it is transferred. A smaller one is not worth the round trips. */
   readonly minComparedBytes: number
-  /** Whether a merge may accept the peer's state for this key. */
-  readonly trusts: (key: string, peer: string) => boolean
-  /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */
-  readonly incarnation: number
 }
 
 /** Per-node limits that the leader enforces. */
@@ -141,10 +149,8 @@ export type LeaderLossReason =
   | 'left'
   | 'disconnected'
   | 'unresponsive'
-  | 'paused'
   | 'disk'
   | 'handover'
-  | 'outranked'
   | 'resigned'
   | 'quorum'
   | 'election'

@@ -1,24 +1,19 @@
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
-import type { FullTransfer, ReplicaAction, ReplicaOptions } from './actions.ts'
+import type { ReplicaAction, ReplicaOptions } from './actions.ts'
 import { Fingerprints, Sketch, seedOf, type Turns } from './fingerprints.ts'
 import type { CompareStep, FullTransferReason, ReplicaMessage } from './messages.ts'
 import type { Table } from './table.ts'
 
 /** Maximum number of differing entries on each side. A follower applies all of them in one turn of the event loop. */
 const MAX_DIFFERENCES = 100_000
-/**
- * A follower holds the differences next to its outdated values, whereas a full copy lets it free a table that is on disk.
- * So the differences may be only this share of the table, unless they are small.
- */
+/** Beyond this share of the table, unless the differences are small, finding them costs more than it saves. */
 const MAX_DIFFERING_SHARE = 0.25
 const SMALL_DIFFERENCES_BYTES = 1024 * 1024
 /** How much larger the next sketch is when one was too small. */
 const SKETCH_GROWTH = 4
 /** Entries handled per turn of the event loop, which takes a few milliseconds. */
 const BATCH_ENTRIES = 16_384
-/** The number of clients by which a follower identifies its history. */
-const SAMPLED_CLIENTS = 16
 /** A correct peer sends at most two steps without waiting for an answer. */
 const MAX_QUEUED_STEPS = 2
 
@@ -38,15 +33,15 @@ export interface ComparisonContext {
 }
 
 /** The node that a leader compares its table with. */
-interface ComparedPeer extends Omit<FullTransfer, 'reason'> {
-  readonly joinId: number
+interface ComparedPeer {
+  readonly peer: string
   /** The node has not applied any entry. */
   readonly isEmpty: boolean
 }
 
 /**
- * Finds the entries in which the tables of a leader and another node differ, so that a snapshot or a merge can leave
- * out the rest. Each side scans its table, but the traffic depends only on the number of differences.
+ * Finds the entries in which the tables of a leader and another node differ, so that a snapshot can leave out the
+ * rest. Each side scans its table, but the traffic depends only on the number of differences.
  *
  *     leader                              follower
  *     start           vector, seed   ->
@@ -58,8 +53,7 @@ interface ComparedPeer extends Omit<FullTransfer, 'reason'> {
  *                                    <-   selected  checksum
  *
  * An entry that the other side's version vector does not cover is a difference. The vectors cannot show which of the
- * remaining entries the other side has since replaced or lost, and neither can tombstones, which skip expiries and
- * evictions and do not survive a restart. A {@link Sketch} finds those.
+ * remaining entries the other side has since replaced or deleted. A {@link Sketch} finds those.
  *
  * Invariant: a comparison succeeds only if the entries outside the differences have the same checksum on both sides.
  * Either table is therefore the other table, minus that side's differences, plus its own. Nothing is changed before
@@ -104,7 +98,7 @@ abstract class Comparison {
   /** Starts the comparison with the entries that the table has now. */
   protected begin(run: (own: Fingerprints) => Turns<Differences | FullTransferReason>): void {
     const { options, table } = this.context
-    this.#turns = run(new Fingerprints(table.values(), options.mergeBatchSize ?? BATCH_ENTRIES))
+    this.#turns = run(new Fingerprints(table.values(), options.comparedPerTurn ?? BATCH_ENTRIES))
     this.advance()
   }
 
@@ -148,8 +142,8 @@ export class LeaderComparison extends Comparison {
   }
 
   private constructor(context: ComparisonContext, id: number, other: ComparedPeer) {
-    const { joinId, peer } = other
-    super(context, id, (step) => context.send(peer, { kind: 'compare', term: context.leaderTerm, joinId, id, step }))
+    const { peer } = other
+    super(context, id, (step) => context.send(peer, { kind: 'compare', term: context.leaderTerm, id, step }))
     this.#other = other
     this.#aliveSentAt = context.now
   }
@@ -166,24 +160,18 @@ export class LeaderComparison extends Comparison {
   protected override finish(result: Differences | FullTransferReason): void {
     if (this.result !== undefined) return
     super.finish(result)
-    const { isForMerge, peer } = this.#other
-    if (typeof result === 'string') this.context.emit({ kind: 'full-transfer', peer, isForMerge, reason: result })
+    const { peer } = this.#other
+    if (typeof result === 'string') this.context.emit({ kind: 'full-transfer', peer, reason: result })
   }
 
   *#run(own: Fingerprints): Turns<Differences | FullTransferReason> {
     const { options, table } = this.context
-    const { isForMerge } = this.#other
-    // A merge uploads the new values in any case.
-    const maxBytes = isForMerge
-      ? Number.POSITIVE_INFINITY
-      : Math.max(SMALL_DIFFERENCES_BYTES, table.bytes * MAX_DIFFERING_SHARE)
+    const maxBytes = Math.max(SMALL_DIFFERENCES_BYTES, table.bytes * MAX_DIFFERING_SHARE)
     const isTooDifferent = (): boolean => own.differences.size > MAX_DIFFERENCES || own.differingBytes > maxBytes
     const seed = seedOf(options.client, this.id)
-    this.send({ kind: 'start', vector: table.vector.copy(), seed, isForMerge })
+    this.send({ kind: 'start', vector: table.vector.copy(), seed })
 
-    const { vector, clients } = yield* this.expect('accept')
-    // Unknown clients reveal a lost history, even if the `Lineage` has no announcement to compare.
-    if (!isForMerge && !clients.every((client) => table.hasClient(client))) return 'unrelated'
+    const { vector } = yield* this.expect('accept')
     yield* own.scan(vector, seed, MAX_DIFFERENCES)
     if (isTooDifferent()) return 'different'
 
@@ -221,13 +209,11 @@ export class LeaderComparison extends Comparison {
 
 /** The other node's side of a {@link Comparison}. */
 export class FollowerComparison extends Comparison {
-  readonly isForMerge: boolean
   readonly #compared: Version
 
   /** @param hasDiverged whether this node is known to have applied entries of another history */
   constructor(context: ComparisonContext, leader: string, id: number, start: StepOf<'start'>, hasDiverged: boolean) {
     super(context, id, (step) => context.send(leader, { kind: 'compare-reply', id, step }))
-    this.isForMerge = start.isForMerge
     this.#compared = context.table.lastApplied
     this.begin((own) => this.#run(own, start, hasDiverged))
   }
@@ -252,7 +238,7 @@ export class FollowerComparison extends Comparison {
     const { table } = this.context
     if (table.size === 0) return 'empty'
     if (hasDiverged) return 'unrelated'
-    this.send({ kind: 'accept', vector: table.vector.copy(), clients: table.latestClients(SAMPLED_CLIENTS) })
+    this.send({ kind: 'accept', vector: table.vector.copy() })
 
     yield* own.scan(start.vector, start.seed, MAX_DIFFERENCES)
     if (own.differences.size > MAX_DIFFERENCES) return 'different'

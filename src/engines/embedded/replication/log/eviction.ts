@@ -1,6 +1,6 @@
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { Write } from './log.ts'
-import { isSizeKey } from './side-size.ts'
+import { isSizeKey } from './size-records.ts'
 
 /** The size limits of a store that is used as a cache. */
 export interface CacheLimits {

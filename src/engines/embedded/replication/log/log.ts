@@ -1,7 +1,10 @@
-import { detachBytes } from '../../../../base/detach-bytes.ts'
 import { compactBytes, isOwner, NO_EXPIRY_MS, StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, TermProgress } from '../../../../store/engine/version.ts'
-import { compareTerms, Version } from '../../../../store/engine/version.ts'
+import { compareTerms, fenceBaseOf, Version } from '../../../../store/engine/version.ts'
+import type { Configuration } from './configuration.ts'
+
+/** Followed by a namespace's prefix. `clear` deletes this key, which never exists, so the deletion changes no data. */
+export const CLEAR_MARKER = '\0clear\0'
 
 /** Sorts before every real term. */
 export const noTerm: RaftTerm = Object.freeze({ epoch: 0, loader: '' })
@@ -15,7 +18,7 @@ export function laterTerm(a: RaftTerm, b: RaftTerm): RaftTerm {
 
 /**
  * The set of writes that a node has seen, stored as the highest index per term. If a write is covered but its value is
- * missing, the value was deleted or overwritten. Stores without members compare their vectors when a partition heals.
+ * missing, the value was deleted or overwritten. It is also a copy's history, which shows whether two copies have diverged.
  */
 export class VersionVector {
   /** Maximum number of terms. The oldest is dropped first. */
@@ -71,20 +74,16 @@ export class VersionVector {
     return (this.#terms.get(termKey(version))?.sequence ?? 0) >= version.sequence
   }
 
+  /** Like {@link covers}, but gives a version the benefit of the doubt if its term is so old that it has been dropped. */
+  mayCover(version: Readonly<TermProgress>): boolean {
+    if (this.covers(version)) return true
+    const isFull = this.#terms.size >= VersionVector.LIMIT
+    return isFull && [...this.#terms.values()].every((term) => compareTerms(term, version) > 0)
+  }
+
   coversAll(versions: Iterable<Readonly<TermProgress>>): boolean {
     for (const version of versions) if (!this.covers(version)) return false
     return true
-  }
-
-  /** Compares the sums first, because vectors can share thousands of old terms, and a lookup per term is slow. */
-  equals(other: VersionVector): boolean {
-    return this.#sum === other.#sum && this.coversAll(other.#terms.values())
-  }
-
-  get #sum(): number {
-    let sum = 0
-    for (const { sequence } of this.#terms.values()) sum += sequence
-    return sum
   }
 
   /** Returns a copy of the components, in no particular order. */
@@ -136,7 +135,7 @@ export function isEphemeralWrite({ stale }: Write): boolean {
   return isOwner(stale)
 }
 
-/** A value, or a deletion, that lost a conflict when a partition healed. */
+/** A value, or a deletion, that lost a conflict in a {@link MergeOperation}. */
 export interface Discarded {
   readonly key: string
   readonly version: Version
@@ -162,9 +161,11 @@ export interface MergedWrite {
 export type Operation =
   /** The first entry of each term. Committing it commits the entries of earlier terms (Raft, section 5.4.2). */
   | { readonly kind: 'none' }
-  | { readonly kind: 'write'; readonly writes: readonly Write[] }
+  /** `isComputed` marks the result of a compute lease, or a function that `call` stored. Both can be made again. */
+  | { readonly kind: 'write'; readonly writes: readonly Write[]; readonly isComputed?: boolean }
   /** Removes values that have expired by the leader's clock, if they still have these versions. */
   | { readonly kind: 'expire'; readonly expired: readonly { readonly key: string; readonly version: Version }[] }
+  | { readonly kind: 'configure'; readonly configuration: Configuration }
   | MergeOperation
 
 /** A request to add to a key's numeric value. It never appears in the log: the leader appends the resulting write. */
@@ -181,7 +182,7 @@ export interface Increment extends Pick<Write, 'key' | 'ttl' | 'stale'> {
  */
 export const NO_WRITE: Operation = { kind: 'write', writes: [] }
 
-/** Merges a batch of the other side's state after a partition. The final batches carry its sessions and vector. */
+/** Only in logs from 1.x: a batch of the other side's state after a partition. The last ones have its sessions and vector. */
 export interface MergeOperation {
   readonly kind: 'merge'
   readonly writes: readonly MergedWrite[]
@@ -217,20 +218,12 @@ export interface Outcome {
   readonly changed: readonly boolean[]
   /** The first key that failed its version check, and its actual version. */
   readonly refused: { readonly key: string; readonly current: Version | undefined } | undefined
-  /** The version that the first write expected. It is not sent or saved, so only nodes that applied the entry know it. */
-  readonly expected?: Write['expected']
-  /**
-   * The latest origin among the values that the writes replaced, or {@link NO_VERSION} if the keys were absent. It is not
-   * saved, and is sent only for a merge: see `replacementEntries`.
-   */
-  readonly replaced?: Version
 }
 
 /** The applied requests of one client. */
 export interface SessionState {
   readonly client: string
   readonly floor: number
-  /** An outcome with {@link NO_VERSION} is below the floor, and shows only whether the request was applied or refused. */
   readonly outcomes: readonly (readonly [request: number, outcome: Outcome])[]
 }
 
@@ -257,6 +250,8 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
       for (const { key } of operation.expired) bytes += 32 + key.length
       return bytes
     }
+    case 'configure':
+      return 64 + 128 * operation.configuration.sets.flat().length
     case 'none':
       return 64
   }
@@ -314,15 +309,6 @@ class AppliedWrite implements Write {
   }
 }
 
-/** The values of a larger merge were allocated together, so separate allocations would take more memory. */
-const MAX_DETACHED_MERGE_VALUES = 64
-
-function detachMerge({ writes, discarded }: MergeOperation): void {
-  if (writes.length + discarded.length > MAX_DETACHED_MERGE_VALUES) return
-  const values: { bytes: Uint8Array | undefined }[] = [...writes, ...discarded]
-  for (const value of values) value.bytes &&= detachBytes(value.bytes)
-}
-
 /** Placeholder for a trimmed entry, so that its values can be garbage collected. */
 const TRIMMED_ENTRY: LogEntry = {
   version: new Version(0, '', 0),
@@ -374,10 +360,11 @@ export class Log {
   }
 
   /** Returns the entries after `index` that fit in `bytes`. The first entry is included even if it is larger. */
-  after(index: number, bytes: number): LogEntry[] {
+  after(index: number, bytes: number, lastIndex = Number.POSITIVE_INFINITY): LogEntry[] {
     let end = index - this.#base.sequence + this.#dropped
     const start = end
-    for (let room = bytes; end < this.#entries.length; end++) {
+    const limit = Math.min(this.#entries.length, start + lastIndex - index)
+    for (let room = bytes; end < limit; end++) {
       room -= sizeOf(this.#entries[end] as LogEntry)
       if (room < 0 && end > start) break
     }
@@ -396,16 +383,6 @@ export class Log {
     return bytes
   }
 
-  /**
-   * Returns the entries of an append that this log lacks, or undefined if they leave a gap, conflict with this log, or end
-   * before its base. Two logs that share one version also share everything before it.
-   */
-  skipRepeated(previous: Version, entries: readonly LogEntry[]): LogEntry[] | undefined {
-    const repeated = Math.min(this.last.sequence - previous.sequence, entries.length)
-    const lastShared = entries[repeated - 1]?.version ?? previous
-    return this.at(lastShared.sequence)?.equals(lastShared) ? entries.slice(repeated) : undefined
-  }
-
   append(entry: LogEntry): void {
     this.#entries.push(entry)
     this.#bytes += sizeOf(entry)
@@ -418,7 +395,6 @@ export class Log {
   share(index: number, read: (key: string) => StoredEntry | undefined): void {
     for (let next = Math.max(this.#shared, this.#base.sequence) + 1; next <= index; next++) {
       const entry = this.entry(next)
-      if (entry?.operation.kind === 'merge') detachMerge(entry.operation)
       if (entry?.operation.kind !== 'write') continue
 
       const writes = entry.operation.writes as Write[]
@@ -471,7 +447,7 @@ export class Log {
   }
 }
 
-/** Whether a term belongs to a store without members, whose leaders are named `NODE#INCARNATION`. */
-export function isOpenTerm({ loader }: RaftTerm): boolean {
-  return loader.includes('#')
+/** Whether a term belongs to a store that 1.x ran without `members`, whose leaders are named `NODE#INCARNATION`. */
+export function isOpenTerm(term: RaftTerm): boolean {
+  return term.loader.includes('#') && fenceBaseOf(term) === undefined
 }

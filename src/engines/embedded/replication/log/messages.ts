@@ -1,9 +1,9 @@
 import type { RaftTerm, TermProgress, Version } from '../../../../store/engine/version.ts'
-import type { Discarded, Increment, LogEntry, Operation, Origin, SessionState } from './log.ts'
+import type { Increment, LogEntry, Operation, Origin } from './log.ts'
 import type { TablePart } from './snapshot.ts'
 
 /*
- * The messages that replicas exchange. `mesh/pack-message.ts` encodes them positionally, without field names. An index
+ * The messages that replicas exchange. `pack-message.ts` encodes them positionally, without field names. An index
  * is a position in the log.
  */
 
@@ -18,25 +18,53 @@ export interface Request extends Origin {
   readonly all: boolean
 }
 
-/** Describes a node. The first message in each direction, sent again when the description changes. */
+/**
+ * Describes a node and its copy of the store. It is the first message in each direction, and is sent again when anything
+ * but the positions changes. `Copy` documents the fields that it has too.
+ */
 export interface Hello {
   readonly kind: 'hello'
-  /** The options that must be the same on all nodes, as JSON. */
-  readonly setup: string
-  /** The incarnation of the store on this node. */
+  /** The `loader` option, which must be the same on all nodes. */
+  readonly loader: readonly string[] | undefined
+  /** See `ReplicaOptions.client`. */
   readonly client: string
-  /** An encoded `Rank`, which is normally the time when the store was opened. Read it with `decodeHello`. */
-  readonly openedAt: number
-  /**
-   * Whether the node's data may win an election or a merge. With members, the node has recovered; without members, it
-   * has joined the store before, and is not standing aside.
-   */
-  readonly hasData: boolean
+  /** The node leads, and has committed an entry of its term. */
   readonly isLeader: boolean
-  /** The highest term number that the node knows. */
-  readonly highestTerm: number
   /** Asks the receiver to reply with its own hello. */
   readonly wantsReply: boolean
+  readonly storeId: string | undefined
+  readonly replaces: readonly string[]
+  readonly ids: readonly string[]
+  readonly incarnation: number
+  readonly predecessors: readonly string[]
+  readonly isEligible: boolean
+  readonly isLeaving: boolean
+  /** The copy is in a directory, or will be before it gets a vote. */
+  readonly isDurable: boolean
+  readonly profile: NodeProfile
+  /** When the store was opened, in milliseconds since 1970. */
+  readonly openedAt: number
+  /** The last entry that the node knows to be committed. */
+  readonly committed: Version
+  readonly lastPersistent: Version
+  /** It can be large, so it is sent only to a node with another history, and for data from 1.x. */
+  readonly history: History | undefined
+}
+
+/** Where and what a node runs. Only equality matters. */
+export interface NodeProfile {
+  readonly machine: string
+  /** Equal for the processes of one user on one system. */
+  readonly user: string
+  readonly program: string
+}
+
+/** What decides which of two histories yields. */
+export interface History {
+  /** The last committed index of every term. */
+  readonly vector: readonly TermProgress[]
+  /** When the oldest node on the sender's side opened the store. */
+  readonly since: number
 }
 
 /** Raft's AppendEntries, which is also the leader's heartbeat. */
@@ -55,8 +83,6 @@ export interface Append {
   readonly acceptsWrites: boolean
   /** The index of the first entry of the term. */
   readonly termStart: number
-  /** All members voted for this leader, which is enough for members that lost their state to recover. */
-  readonly unanimous: boolean
   /** Entries up to this index are committed as soon as the receiver has stored them, which saves a round trip. */
   readonly commitIfStored?: number | undefined
   /** The receiver may delay its acknowledgment. */
@@ -76,8 +102,10 @@ export interface Appended {
   readonly hint: number
   readonly currentTerm: RaftTerm
   readonly sentAt: number
-  readonly recovered: boolean
-  readonly incarnation: number
+  /** False if the follower has the entries only in memory, although it has a directory. */
+  readonly isStoring: boolean
+  /** See `TickScheduler.isResponsive`. */
+  readonly isResponsive: boolean
 }
 
 /** Raft's RequestVote. */
@@ -97,64 +125,9 @@ export interface Vote {
   readonly preVote: boolean
   readonly granted: boolean
   readonly currentTerm: RaftTerm
-  readonly recovered: boolean
-  readonly incarnation: number
-  /** The latest incarnation of each voter that the sender knows. */
-  readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
 }
 
-/**
- * Announces a new incarnation. A voter that has lost its state learns from the replies how far it must catch up. For
- * stores without members, see `peerListMessages`.
- */
-export interface Recover {
-  readonly kind: 'recover'
-  readonly incarnation: number
-}
-
-/**
- * The reply to {@link Recover}, and to a vote or acknowledgment from an outdated incarnation. A leader also sends it to
- * non-members, unrequested and with `incarnation` 0: see `Lineage`.
- */
-export interface RecoverReply {
-  readonly kind: 'recover-reply'
-  /** Echoed from the request. */
-  readonly incarnation: number
-  /**
-   * The requester's latest incarnation, as known to the sender. If this exceeds the requester's current incarnation,
-   * the requester must pick a higher number.
-   */
-  readonly known: number
-  readonly currentTerm: RaftTerm
-  readonly recovered: boolean
-  /** As in {@link Vote}. */
-  readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
-  /** Set only by the leader: its term and its last log index. */
-  readonly leaderLast: Version | undefined
-}
-
-/**
- * A leader asks a follower which peers it is connected to. Stores without members have no other use for the recovery
- * messages, so 0.8.0 nodes can decode the request, and ignore it.
- */
-export const peerListMessages = {
-  request: { kind: 'recover', incarnation: 0 } as Recover,
-  reply: (currentTerm: RaftTerm, peers: Iterable<string>): RecoverReply => ({
-    kind: 'recover-reply',
-    incarnation: 0,
-    known: 0,
-    currentTerm,
-    recovered: true,
-    incarnations: Array.from(peers, (peer) => [peer, 0]),
-    leaderLast: undefined,
-  }),
-  read: ({ incarnations }: RecoverReply): string[] => incarnations.map(([peer]) => peer),
-}
-
-/**
- * Raft's TimeoutNow: the leader of this term transfers leadership to the receiver. Stores without members send the same
- * bytes for all three steps of a handover, and the receiver tells them apart by its own state: see `handover.ts`.
- */
+/** Raft's TimeoutNow: the leader of this term transfers leadership to the receiver. */
 export interface TimeoutNow {
   readonly kind: 'timeout-now'
   readonly term: RaftTerm
@@ -164,8 +137,6 @@ export interface TimeoutNow {
 export interface SnapshotPart extends TablePart {
   readonly kind: 'snapshot'
   readonly term: RaftTerm
-  /** The {@link Join} that it answers; {@link NO_JOIN} in stores with members. */
-  readonly joinId: number
 }
 
 /** A part of a snapshot that has only the entries which the comparison with the same `id` found the follower to lack. */
@@ -174,14 +145,7 @@ export interface DifferencesPart extends Omit<SnapshotPart, 'kind'> {
 }
 
 /** Why a whole table is transferred. The wire format has the index in this list. */
-export const FULL_TRANSFER_REASONS = [
-  'empty',
-  'different',
-  'unrelated',
-  'checksum',
-  'interrupted',
-  'unsupported',
-] as const
+export const FULL_TRANSFER_REASONS = ['empty', 'different', 'unrelated', 'checksum', 'interrupted'] as const
 
 export type FullTransferReason = (typeof FULL_TRANSFER_REASONS)[number]
 
@@ -191,10 +155,8 @@ export type CompareStep =
       readonly kind: 'start'
       readonly vector: readonly TermProgress[]
       readonly seed: number
-      readonly isForMerge: boolean
     }
-  /** `clients` lists the clients of the sender's latest sessions. */
-  | { readonly kind: 'accept'; readonly vector: readonly TermProgress[]; readonly clients: readonly string[] }
+  | { readonly kind: 'accept'; readonly vector: readonly TermProgress[] }
   /** How many of the sender's entries the leader's vector covers, and how many it does not. */
   | { readonly kind: 'counted'; readonly seen: number; readonly unseen: number }
   /** Asks for a sketch that can list `capacity` differences. */
@@ -208,8 +170,8 @@ export type CompareStep =
   | { readonly kind: 'alive' }
   | { readonly kind: 'abandon'; readonly reason: FullTransferReason }
 
-/** The leader's step in a comparison of tables, which precedes a snapshot or a {@link MergeRequest}. */
-export interface Compare extends Pick<SnapshotPart, 'term' | 'joinId' | 'id'> {
+/** The leader's step in a comparison of tables, which precedes a snapshot. */
+export interface Compare extends Pick<SnapshotPart, 'term' | 'id'> {
   readonly kind: 'compare'
   readonly step: CompareStep
 }
@@ -225,78 +187,6 @@ export interface SnapshotReceived {
   readonly kind: 'snapshot-received'
   readonly id: number
   readonly index: number
-}
-
-/** The `joinId` of a message that does not answer a {@link Join}. Joins are numbered from 1. */
-export const NO_JOIN = 0
-
-/** Asks to follow the receiver, in a store without members. */
-export interface Join {
-  readonly kind: 'join'
-  /** Increases with each join, so that the sender can ignore responses to earlier joins. */
-  readonly joinId: number
-  readonly lastApplied: Version
-  readonly vector: readonly TermProgress[]
-}
-
-/** Sent by a follower that switches to another leader, or by a leader that drops a follower. */
-export interface Leave {
-  readonly kind: 'leave'
-}
-
-/** The leader asks a joining node for its state, because that node has writes that the leader lacks. */
-export interface MergeRequest {
-  readonly kind: 'merge-request'
-  /** The {@link Join} that this request answers. */
-  readonly joinId: number
-  /** The leader's version vector. The joining node omits the values that it covers. */
-  readonly vector: readonly TermProgress[]
-}
-
-/**
- * The version vector that one side of an earlier partition had: see `MergeHistory`. On the wire, this is a
- * {@link MergeRequest} with {@link NO_JOIN}.
- */
-export interface MergeHistoryVector {
-  readonly kind: 'merge-history'
-  readonly vector: readonly TermProgress[]
-}
-
-/**
- * One batch of a joining node's state. Every key is listed, unless a comparison has shown that the leader has the same
- * entry. Only values that the leader has not seen are included.
- */
-export interface MergePart {
-  readonly kind: 'merge-part'
-  readonly joinId: number
-  readonly index: number
-  readonly entries: readonly MergeEntry[]
-  /** Set only in the last part. */
-  readonly last: { readonly vector: readonly TermProgress[]; readonly sessions: readonly SessionState[] } | undefined
-}
-
-export interface MergeEntry {
-  readonly key: string
-  readonly version: Version
-  /** Undefined if the leader has already seen this version. */
-  readonly bytes: Uint8Array | undefined
-  readonly staleAt: number | undefined
-  readonly expiresAt: number | undefined
-  /** See `StoredEntry.origin`. */
-  readonly origin: Version
-}
-
-export interface MergePartReceived {
-  readonly kind: 'merge-part-received'
-  readonly joinId: number
-  readonly index: number
-}
-
-/** The values of a joining node that the merge discarded. */
-export interface MergeDiscarded {
-  readonly kind: 'merge-discarded'
-  readonly joinId: number
-  readonly discarded: readonly Pick<Discarded, 'key' | 'version'>[]
 }
 
 /** A client's requests, in order. */
@@ -369,7 +259,7 @@ export interface Used {
   readonly keys: readonly string[]
 }
 
-/** A node with `keep: 'used'` asks a member for a value that it has dropped. */
+/** A node with `keep: 'used'` asks another node for a value that it has dropped. */
 export interface ValueRequest {
   readonly kind: 'value-request'
   readonly key: string
@@ -418,21 +308,12 @@ export type ReplicaMessage =
   | Appended
   | VoteRequest
   | Vote
-  | Recover
-  | RecoverReply
   | TimeoutNow
   | SnapshotPart
   | DifferencesPart
   | Compare
   | CompareReply
   | SnapshotReceived
-  | Join
-  | Leave
-  | MergeRequest
-  | MergeHistoryVector
-  | MergePart
-  | MergePartReceived
-  | MergeDiscarded
   | Submit
   | Refused
   | LeaseRequest
@@ -456,8 +337,6 @@ export const MAX_TERM_JUMP = 2 ** 26
 /** Returns the highest term number in a message that the receiver might adopt. */
 export function highestTermIn(message: ReplicaMessage): number {
   switch (message.kind) {
-    case 'hello':
-      return message.highestTerm
     case 'append':
     case 'timeout-now':
     case 'compare':
@@ -467,15 +346,9 @@ export function highestTermIn(message: ReplicaMessage): number {
       return Math.max(message.term.epoch, message.currentTerm.epoch)
     case 'vote-request':
       return Math.max(message.term.epoch, message.last.epoch)
-    case 'recover-reply':
-      return Math.max(message.currentTerm.epoch, message.leaderLast?.epoch ?? 0)
     case 'snapshot':
     case 'differences':
       return Math.max(message.term.epoch, message.lastIncluded.epoch, highestEpoch(message.last?.vector))
-    case 'join':
-      return Math.max(message.lastApplied.epoch, highestEpoch(message.vector))
-    case 'merge-part':
-      return highestEpoch(message.last?.vector)
     default:
       return 0
   }

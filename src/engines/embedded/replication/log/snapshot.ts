@@ -1,5 +1,6 @@
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { TermProgress, Version } from '../../../../store/engine/version.ts'
+import type { TableHeader } from './configuration.ts'
 import type { SessionState } from './log.ts'
 import { TableEntries } from './table-entries.ts'
 
@@ -11,6 +12,8 @@ export interface TableState {
   readonly entries: Map<string, StoredEntry>
   readonly vector: readonly TermProgress[]
   readonly sessions: readonly SessionState[]
+  /** Undefined in files from 1.x. */
+  readonly header?: TableHeader | undefined
 }
 
 /** The value that a key had when the snapshot was taken, kept because the key has changed since. */
@@ -34,6 +37,7 @@ export class Snapshot {
   readonly lastIncluded: Version
   readonly vector: readonly TermProgress[]
   readonly sessions: readonly SessionState[]
+  readonly header: TableHeader | undefined
   readonly #entries: ReadonlyMap<string, StoredEntry>
   readonly #unread: Iterator<readonly [string, StoredEntry]>
   readonly #preserved = new Map<string, Preserved>()
@@ -50,7 +54,9 @@ export class Snapshot {
     vector: readonly TermProgress[],
     sessions: readonly SessionState[],
     close: (snapshot: Snapshot) => void,
+    header?: TableHeader,
   ) {
+    this.header = header
     this.id = id
     this.#entries = entries
     this.#unread = entries.entries()
@@ -91,7 +97,7 @@ export class Snapshot {
   /** Closes this snapshot, and returns one of the same moment that has only these of its entries. */
   narrow(entries: ReadonlyMap<string, StoredEntry>): Snapshot {
     this.close()
-    return new Snapshot(this.id, entries, this.lastIncluded, this.vector, this.sessions, () => {})
+    return new Snapshot(this.id, entries, this.lastIncluded, this.vector, this.sessions, () => {}, this.header)
   }
 
   /** Called by the table before it changes a key. `entry` is the key's current value. */
@@ -141,7 +147,7 @@ export interface TablePart {
   readonly lastIncluded: Version
   readonly entries: readonly StoredEntry[]
   /** Set only in the last part. */
-  readonly last: { readonly vector: readonly TermProgress[]; readonly sessions: readonly SessionState[] } | undefined
+  readonly last: Pick<TableState, 'vector' | 'sessions' | 'header'> | undefined
 }
 
 /** A snapshot that arrives in parts. */
@@ -170,6 +176,6 @@ export class IncomingSnapshot {
     this.#next++
     for (const entry of entries) this.entries.add(entry.orIdentical(this.#read(entry.key)))
     if (last === undefined) return undefined
-    return { lastIncluded, entries: this.entries, vector: last.vector, sessions: last.sessions }
+    return { lastIncluded, entries: this.entries, ...last }
   }
 }

@@ -1,5 +1,5 @@
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
-import { isSizeKey } from './side-size.ts'
+import { isSizeKey } from './size-records.ts'
 
 /** Approximate size of a record's version, lifetime and lengths in a table file. */
 const STORED_OVERHEAD_BYTES = 24

@@ -1,5 +1,6 @@
 import { StoredEntry, type ValueReader } from '../../../../store/engine/stored-entry.ts'
-import { compareTerms, Version } from '../../../../store/engine/version.ts'
+import { Version } from '../../../../store/engine/version.ts'
+import type { Configuration, TableHeader } from './configuration.ts'
 import {
   type LogEntry,
   type MergedWrite,
@@ -9,6 +10,7 @@ import {
   VersionVector,
   type Write,
 } from './log.ts'
+import { isPersistent } from './persistent-writes.ts'
 import { Snapshot, type TableState } from './snapshot.ts'
 import { TableEntries } from './table-entries.ts'
 
@@ -18,19 +20,11 @@ export interface TableChange {
   readonly entry: StoredEntry | undefined
   readonly previous: StoredEntry | undefined
   readonly version: Version
-  readonly cause: 'put' | 'delete' | 'expire' | 'merge' | 'resync'
+  readonly cause: 'put' | 'delete' | 'expire' | 'resync'
   /** The value was evicted to make room, and had not expired. */
   readonly evicted?: boolean | undefined
   /** The node that the change was received from: the leader, or this node itself. */
   readonly source: string
-}
-
-/** A value, or a deletion, that was discarded when a partition healed. */
-export interface TableConflict {
-  readonly key: string
-  /** Undefined if a deletion was discarded. */
-  readonly discarded: StoredEntry | undefined
-  readonly kept: StoredEntry | undefined
 }
 
 /** Receives the changes of a table. */
@@ -41,7 +35,6 @@ export interface TableListener {
    * The listener must exhaust the iterator before it handles later changes.
    */
   replaced(changes: Iterator<TableChange | undefined>): void
-  conflict(conflict: TableConflict): void
 }
 
 /** Maximum number of client sessions. The oldest is dropped first. */
@@ -50,19 +43,9 @@ const MAX_SESSIONS = 10_000
 /** Maximum number of outcomes kept per session, regardless of the client's `floor`. */
 const MAX_OUTCOMES = 1_000_000
 
-/** Maximum number of outcomes that a session keeps below its `floor`. The oldest is dropped first. */
-const MAX_RESENT_OUTCOMES = 256
-
 interface Session {
   floor: number
   readonly outcomes: Map<number, Outcome>
-  /** The client's first entry in the latest term. A client resends its requests together, so they all have this floor. */
-  termStart?: Pick<LogEntry, 'version' | 'floor'>
-  /**
-   * The outcomes of requests that may have been resent. They outlive the floor, because an earlier leader may have applied
-   * the request, and a merge must know whether this side has applied it too.
-   */
-  resent?: Map<number, Outcome>
 }
 
 /**
@@ -73,6 +56,10 @@ export class Table {
   /** The last log entry that was applied. */
   lastApplied = new Version(0, '', 0)
   readonly vector = new VersionVector()
+  /** The last configuration that was applied. */
+  configuration: Configuration | undefined
+  /** See {@link TableHeader.lastPersistent}. */
+  lastPersistent = NO_VERSION
   /** The node to report as the source of subsequent changes. */
   source = ''
   readonly #reader: ValueReader
@@ -89,7 +76,7 @@ export class Table {
 
   /** Creates a table that belongs to no replica, and reports no changes. */
   static detached(reader: ValueReader, state: TableState | undefined): Table {
-    const table = new Table(reader, { change() {}, replaced() {}, conflict() {} })
+    const table = new Table(reader, { change() {}, replaced() {} })
     if (state !== undefined) table.load(state)
     return table
   }
@@ -130,15 +117,6 @@ export class Table {
     return Array.from(this.#entries.values())
   }
 
-  hasClient(client: string): boolean {
-    return this.#sessions.has(client)
-  }
-
-  /** The clients of the most recently created sessions. */
-  latestClients(count: number): string[] {
-    return [...this.#sessions.keys()].slice(-count)
-  }
-
   /** The outcome of a request, if it was applied and the session still has it. */
   outcome(client: string, request: number): Outcome | undefined {
     return this.#sessions.get(client)?.outcomes.get(request)
@@ -161,9 +139,6 @@ export class Table {
     if (client === '') return this.#execute(entry)
 
     const session = this.#session(client)
-    if (session.termStart === undefined || compareTerms(session.termStart.version, version) !== 0) {
-      session.termStart = { version, floor: entry.floor }
-    }
     if (entry.floor > session.floor) {
       session.floor = entry.floor
       // Outcomes are nearly always in the order of their requests, so this visits little more than it deletes.
@@ -179,7 +154,6 @@ export class Table {
 
     const outcome = this.#execute(entry)
     session.outcomes.set(entry.request, outcome)
-    if (entry.floor === session.termStart.floor) keepResent(session, entry.request, outcome)
 
     if (session.outcomes.size > MAX_OUTCOMES) {
       const [first = 0] = session.outcomes.keys()
@@ -193,16 +167,18 @@ export class Table {
     const forget = (snapshot: Snapshot): void => void this.#snapshots.delete(snapshot)
     const { vector, lastApplied } = this
     const id = ++this.#snapshotId
-    const snapshot = new Snapshot(id, this.#entries, lastApplied, vector.copy(), this.sessions(), forget)
+    const snapshot = new Snapshot(id, this.#entries, lastApplied, vector.copy(), this.sessions(), forget, this.#header)
     this.#snapshots.add(snapshot)
     return snapshot
   }
 
+  get #header(): TableHeader | undefined {
+    const { configuration, lastPersistent } = this
+    return configuration && { configuration, lastPersistent }
+  }
+
   sessions(): SessionState[] {
-    return Array.from(this.#sessions, ([client, { floor, outcomes, resent }]) => {
-      const earlier = [...(resent ?? [])].filter(([request]) => request < floor && !outcomes.has(request))
-      return { client, floor, outcomes: [...earlier, ...outcomes] }
-    })
+    return Array.from(this.#sessions, ([client, { floor, outcomes }]) => ({ client, floor, outcomes: [...outcomes] }))
   }
 
   /**
@@ -254,15 +230,23 @@ export class Table {
   /** Loads everything from a snapshot except for its entries. */
   #loadPosition(state: TableState): void {
     this.#sessions = new Map()
-    for (const session of state.sessions) this.#mergeSession(session)
+    for (const session of state.sessions) this.#loadSession(session)
     this.lastApplied = state.lastIncluded
     this.vector.addAll(state.vector)
+    this.configuration = state.header?.configuration
+    this.lastPersistent = state.header?.lastPersistent ?? state.lastIncluded
   }
 
   /** Returns the contents. The entries are not copied, so they are valid only until the table changes. */
   state(): TableState {
     const { lastApplied: lastIncluded, vector } = this
-    return { lastIncluded, entries: this.#entries, vector: vector.copy(), sessions: this.sessions() }
+    return {
+      lastIncluded,
+      entries: this.#entries,
+      vector: vector.copy(),
+      sessions: this.sessions(),
+      header: this.#header,
+    }
   }
 
   /** Reports every entry as a change. */
@@ -273,19 +257,21 @@ export class Table {
   #execute(entry: LogEntry): Outcome {
     const { version, operation } = entry
     switch (operation.kind) {
+      case 'configure':
+        this.configuration = operation.configuration
+        return { version, changed: [], refused: undefined }
       case 'none':
         return { version, changed: [], refused: undefined }
       case 'write': {
         const refused = refusedBy(operation.writes, (key) => this.#entries.get(key), entry.at)
         if (refused !== undefined) return { version, changed: [], refused }
-        let replaced = NO_VERSION
+        if (isPersistent(operation)) this.lastPersistent = version
         const changed = operation.writes.map((write) => {
           const previous = this.live(write.key, entry.at)
-          if (previous !== undefined && previous.origin.compare(replaced) > 0) replaced = previous.origin
           // Deleting a value that has expired but has not been removed yet is not reported as a change.
           return this.#write(write, entry) && (write.bytes !== undefined || previous !== undefined)
         })
-        return { version, changed, refused: undefined, expected: operation.writes[0]?.expected, replaced }
+        return { version, changed, refused: undefined }
       }
       case 'expire':
         for (const { key, version: expected } of operation.expired) {
@@ -296,13 +282,10 @@ export class Table {
         }
         return { version, changed: [], refused: undefined }
       case 'merge':
+        if (isPersistent(operation)) this.lastPersistent = version
         for (const write of operation.writes) this.#merge(write, version)
-        for (const { key, version: lost, bytes } of operation.discarded) {
-          const discarded = bytes && new StoredEntry(this.#reader, key, lost, bytes, undefined, undefined)
-          this.#listener.conflict({ key, discarded, kept: this.#entries.get(key) })
-        }
         this.vector.addAll(operation.vector)
-        for (const session of operation.sessions) this.#mergeSession(session)
+        for (const session of operation.sessions) this.#loadSession(session)
         return { version, changed: [], refused: undefined }
     }
   }
@@ -323,7 +306,7 @@ export class Table {
   #merge({ key, bytes, staleAt, expiresAt, origin }: MergedWrite, version: Version): void {
     const entry =
       bytes === undefined ? undefined : new StoredEntry(this.#reader, key, version, bytes, staleAt, expiresAt, origin)
-    this.#set(key, entry, version, 'merge')
+    this.#set(key, entry, version, 'resync')
   }
 
   #set(
@@ -354,29 +337,14 @@ export class Table {
     return session
   }
 
-  /**
-   * If both sides applied a request, the lower version wins, so that all nodes identify the write by the same version.
-   */
-  #mergeSession(state: SessionState): void {
+  #loadSession(state: SessionState): void {
     const session = this.#session(state.client)
     session.floor = Math.max(session.floor, state.floor)
     for (const [request, outcome] of state.outcomes) {
-      // A session's state does not show which of its latest requests were resent.
-      keepResent(session, request, outcome)
-      if (outcome.version.equals(NO_VERSION)) continue
-      const known = session.outcomes.get(request)
-      if (known === undefined || outcome.version.compare(known.version) < 0) session.outcomes.set(request, outcome)
+      // 1.x also saved outcomes without a version, for its merges.
+      if (!outcome.version.equals(NO_VERSION)) session.outcomes.set(request, outcome)
     }
   }
-}
-
-/** Keeps an outcome without its version, so that it identifies no value. If any leader applied the request, that counts. */
-function keepResent(session: Session, request: number, { refused }: Outcome): void {
-  session.resent ??= new Map()
-  if (refused !== undefined && session.resent.has(request)) return
-  session.resent.set(request, { version: NO_VERSION, changed: [], refused })
-  const [oldest = 0] = session.resent.keys()
-  if (session.resent.size > MAX_RESENT_OUTCOMES) session.resent.delete(oldest)
 }
 
 /** Returns the entry, unless it has expired at `time`. */
@@ -436,4 +404,3 @@ function* differences(
 export type TableEvent =
   | { readonly kind: 'change'; readonly change: TableChange }
   | { readonly kind: 'replaced'; readonly changes: Iterator<TableChange | undefined> }
-  | { readonly kind: 'conflict'; readonly conflict: TableConflict }

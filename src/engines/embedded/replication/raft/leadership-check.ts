@@ -16,7 +16,7 @@ interface Probes {
  * `a`, and tells only them. They elect `b`, which acknowledges a write while `a`'s lease has seconds left. If `a` relied
  * on that lease, its reads would miss the write.
  *
- * A round is identified by a timestamp later than every append sent so far. Followers of all versions echo the
+ * A round is identified by a timestamp later than every append sent so far. Followers echo the
  * timestamp of the last append, so an echo of at least this value was sent after the round began. Only the order of
  * the timestamps matters, and so clock drift is harmless.
  */

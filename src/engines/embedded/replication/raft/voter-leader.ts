@@ -1,12 +1,11 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import { compareTerms } from '../../../../store/engine/version.ts'
 import { type LogEntry, sizeOf } from '../log/log.ts'
-import { type Appended, NO_JOIN, type Request } from '../log/messages.ts'
+import type { Appended, Request } from '../log/messages.ts'
 import { FollowerProgress } from '../replica/followers.ts'
-import { type IndexQuery, type LeaderContext, LogLeader, type TermInfo } from '../replica/log-leader.ts'
-import type { TickScheduler } from '../replica/tick-scheduler.ts'
+import { type IndexQuery, LogLeader, type TermInfo } from '../replica/log-leader.ts'
 import { LeadershipCheck } from './leadership-check.ts'
-import type { Members } from './members.ts'
+import { Succession, type SuccessionContext } from './succession.ts'
 
 /** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
 const LEASE_SAFETY_FACTOR = 0.9
@@ -14,39 +13,53 @@ const LEASE_SAFETY_FACTOR = 0.9
 const UNCOMMITTED_QUOTA_SHARE = 1 / 8
 
 /** The parts of a `VoterReplica` that its leader role uses. */
-interface VoterLeaderContext extends LeaderContext {
-  readonly ticks: TickScheduler
-  readonly members: Members
-  readonly loaders: readonly string[]
+interface VoterLeaderContext extends SuccessionContext {
   readonly counts: boolean
-  readonly connectedMembers: number
   enterTerm(term: RaftTerm): void
   commitTo(index: number): void
-  rejectIfOutdated(peer: string, incarnation: number): boolean
 }
 
-/** The leader of a store with members. It commits and applies an entry once a majority of the members has stored it. */
+/** A Raft leader. It commits and applies an entry once a quorum has stored it. */
 export class VoterLeader extends LogLeader {
   declare protected readonly replica: VoterLeaderContext
+  readonly succession: Succession
+  /** Holds back all writes of a new store until it returns true. */
+  canStart: (() => boolean) | undefined
   #leaseUntil: number
-  /** The size of this term's entries that are not applied yet. */
+  /** The size of the entries that this leader has appended, and that are not applied yet. */
   #uncommittedBytes = 0
   readonly #check: LeadershipCheck
   /** The round that each read waits for. */
   readonly #rounds = new WeakMap<IndexQuery, number>()
 
-  /** @param electedAt when this node requested the votes */
-  constructor(replica: VoterLeaderContext, facts: TermInfo, electedAt: number) {
+  constructor(replica: VoterLeaderContext, facts: TermInfo) {
     super(replica, facts)
+    this.succession = new Succession(replica, this.followers, (operation) => this.appendOwn(operation))
     this.#check = new LeadershipCheck(replica.now)
-    this.#leaseUntil = electedAt + replica.options.lease * LEASE_SAFETY_FACTOR
+    this.#leaseUntil = replica.now + replica.options.lease * LEASE_SAFETY_FACTOR
     this.heartbeatDue = replica.ticks.takeHeartbeat(replica.now, true)
     for (const peer of replica.peers.keys()) this.follow(peer)
+    this.votersChanged()
   }
 
-  /** When the leader must step down unless a majority renews its lease. A sole member never has to step down. */
+  /** When the leader must step down unless a quorum renews its lease. A sole voter never has to step down. */
   get leaseUntil(): number {
-    return this.replica.members.quorum === 1 ? Number.POSITIVE_INFINITY : this.#leaseUntil
+    return this.#leaseUntil
+  }
+
+  /** Called when the configuration, the peers or the proofs have changed. */
+  votersChanged(): void {
+    const { now, options, voters } = this.replica
+    for (const [name, follower] of this.followers) follower.isVoter = voters.names.has(name)
+    this.succession.isReviewDue = true
+
+    const renewed = now + options.lease * LEASE_SAFETY_FACTOR
+    this.#leaseUntil = voters.isSole ? Number.POSITIVE_INFINITY : Math.min(this.#leaseUntil, renewed)
+    if (voters.isQuorum(() => true)) return
+
+    // The other voters may soon elect a new leader. In a pair, the proof of an exit follows the disconnect shortly.
+    const graceMs = voters.configuration?.sets.some((set) => set.length === 2) ? options.heartbeat : 0
+    this.#leaseUntil = Math.min(this.#leaseUntil, now + graceMs)
   }
 
   protected get grantsLeases(): boolean {
@@ -59,7 +72,9 @@ export class VoterLeader extends LogLeader {
   }
 
   override get busy(): boolean {
-    return super.busy || this.#check.isDue
+    const { isReviewDue, isTransferring } = this.succession
+    const canContinue = this.ready && isReviewDue && !isTransferring
+    return super.busy || this.#check.isDue || canContinue
   }
 
   override readIndexFor(node: string, query: IndexQuery): Version | undefined {
@@ -68,8 +83,8 @@ export class VoterLeader extends LogLeader {
   }
 
   /**
-   * Whether a majority was still in this term after a read began, so that no later leader can have committed anything
-   * before it. If not, asks the voters. A reader that is a voter confirms the term in its request, so with three members
+   * Whether a quorum was still in this term after a read began, so that no later leader can have committed anything
+   * before it. If not, asks the voters. A reader that is a voter confirms the term in its request, so with three voters
    * its reads need no round.
    */
   #isConfirmed(node: string, query: IndexQuery): boolean {
@@ -95,36 +110,29 @@ export class VoterLeader extends LogLeader {
 
   override tick(): void {
     if (this.replica.ticks.takeHeartbeat(this.replica.now)) this.heartbeatDue = true
+    this.succession.isReviewDue = true
     if (this.acceptsWrites) super.tick()
   }
 
   /** Starts replicating to a node, keeping any requests that are held for it on this connection. */
   follow(peer: string): void {
     const held = this.followers.get(peer)?.held
-    this.followers.set(peer, new FollowerProgress(this.replica.log.last.sequence + 1, true, NO_JOIN, held))
+    const { commitIndex, log, now, voters } = this.replica
+    const follower = new FollowerProgress(log.last.sequence + 1, held)
+    follower.followed(now, Math.max(commitIndex, this.facts.termStart))
+    follower.isVoter = voters.names.has(peer)
+    this.followers.set(peer, follower)
   }
 
-  /**
-   * A follower that may accept writes and has the whole log, so it can take over immediately (Ongaro 2014, section
-   * 3.10).
-   */
-  get successor(): string | undefined {
-    const { commitIndex, loaders, log } = this.replica
-    if (commitIndex !== log.last.sequence) return undefined
-    return loaders.find((name) => {
-      const follower = this.followers.get(name)
-      return follower?.countsTowardQuorum === true && follower.matchIndex === log.last.sequence
-    })
-  }
-
-  /** The follower that may accept writes and has stored the most, so it is the likeliest to win an election. */
-  get bestCandidate(): string | undefined {
-    const stored = (name: string): number => this.followers.get(name)?.matchIndex ?? 0
-    const voters = this.replica.loaders.filter((name) => this.followers.get(name)?.countsTowardQuorum)
-    return voters.sort((a, b) => stored(b) - stored(a))[0]
+  /** Changes the voters or the leader if that is due. Call it before each flush. */
+  advance(): void {
+    if (!this.ready) return
+    if (this.canStart?.()) this.canStart = undefined
+    this.succession.advance()
   }
 
   protected canAppend(request: Request): boolean {
+    if (this.canStart !== undefined || this.succession.isTransferring) return false
     const window = UNCOMMITTED_QUOTA_SHARE * this.replica.quota.bytes
     return window <= 0 || this.#uncommittedBytes === 0 || this.#uncommittedBytes + sizeOf(request) <= window
   }
@@ -135,64 +143,86 @@ export class VoterLeader extends LogLeader {
 
   override applied(entry: LogEntry): void {
     super.applied(entry)
-    if (entry.version.sequence >= this.facts.termStart) this.#uncommittedBytes -= sizeOf(entry)
+    if (entry.operation.kind === 'configure') this.succession.isReviewDue = true
+    // A founder's first entry precedes its leadership.
+    if (entry.version.sequence >= this.facts.termStart) {
+      this.#uncommittedBytes = Math.max(0, this.#uncommittedBytes - sizeOf(entry))
+    }
   }
 
-  /** A member that only lags is not missing, because it will catch up. */
+  /** A member that only lags is not missing, because it will catch up. Other voters are replaced if they are missing. */
   protected explainMissingCopy(): string | undefined {
-    const { connectedMembers, members, quota } = this.replica
-    if (connectedMembers < members.names.length) return 'not all members are connected'
+    const { peers, quota, voters } = this.replica
+    if (!voters.configuration?.isFixed) return undefined
+    // A connected member with a new copy is about to be promoted.
+    const isAbsent = !voters.areAllConnected && voters.missing.some((name) => !peers.has(name))
+    if (isAbsent) return 'not all members are connected'
     return quota.failedMember && `not all members can store the write: the disk of ${quota.failedMember} is not working`
   }
 
   /**
-   * A voter whose copy completes the majority applies the entry immediately. The leader needs its acknowledgment before
-   * a client that read the value on that voter reads from the leader. Non-members are not asked.
+   * A voter whose copy completes the quorum applies the entry immediately. The leader needs its acknowledgment before
+   * a client that read the value on that voter reads from the leader. Learners are not asked.
    */
   protected awaitReplies(): void {
-    this.awaitAllReplies()
+    const { last } = this.replica.log
+    for (const follower of this.followers.values()) if (follower.isVoter) follower.awaitReply(last.sequence)
+  }
+
+  protected awaitEveryCopy(): void {
+    const { last } = this.replica.log
+    for (const follower of this.followers.values())
+      if (this.#isNeededForAll(follower)) follower.awaitReply(last.sequence)
+  }
+
+  /** With `members`, `all` durability means the members. Otherwise, it also means the learners that respond. */
+  #isNeededForAll({ followedAt, isVoter, lastContact }: FollowerProgress): boolean {
+    const { now, options, voters } = this.replica
+    return isVoter || (!voters.configuration?.isFixed && now - Math.max(followedAt, lastContact) < options.lease)
   }
 
   replicate(): void {
     this.advanceCommit()
-    for (const follower of this.followers.values()) follower.commitIfStored = this.#commitWith(follower)
+    for (const follower of this.followers.values()) {
+      follower.commitIfStored = this.#commitWith(follower)
+      // A learner would need a second message to hear of the commit.
+      follower.sendLimit = follower.isVoter ? Number.POSITIVE_INFINITY : this.replica.commitIndex
+    }
     this.sendToFollowers(this.#check.stamp(this.replica.now), (follower) => this.#check.takeProbe(follower))
   }
 
   replyReceived(peer: string, reply: Appended): void {
-    const { leaderTerm, log, members, options } = this.replica
+    const { leaderTerm, log, now, options, voters } = this.replica
     const follower = this.followers.get(peer)
     if (follower === undefined || compareTerms(reply.term, leaderTerm) !== 0) return
-    if (this.replica.rejectIfOutdated(peer, reply.incarnation)) return
-
-    members.learn([[peer, reply.incarnation]])
-    // The follower voted for a candidate that lost, or all members have restarted without data. Either way, it can
-    // follow only a leader with a later term.
+    // The follower voted for a candidate that lost, so it can follow only a leader with a later term.
     if (compareTerms(reply.currentTerm, leaderTerm) > 0) return this.replica.enterTerm(reply.currentTerm)
 
-    follower.setCounts(reply.recovered && members.has(peer))
+    const { hasCaughtUp } = follower
+    follower.setStoring(reply.isStoring)
+    follower.isResponsive = reply.isResponsive
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
 
     this.#check.acknowledged(follower, reply.sentAt)
-    follower.contacted(Math.min(reply.sentAt, this.replica.now))
+    follower.contacted(Math.min(reply.sentAt, now))
     const hasStoredAll = follower.countsTowardQuorum && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)
+    if (follower.hasCaughtUp !== hasCaughtUp) this.succession.isReviewDue = true
 
-    const contact = this.#quorumValue(
-      (voter) => (voter.countsTowardQuorum ? voter.lastContact : Number.NEGATIVE_INFINITY),
-      this.replica.now,
-    )
-    this.#leaseUntil = Math.max(this.#leaseUntil, contact + options.lease * LEASE_SAFETY_FACTOR)
+    if (follower.countsTowardQuorum && !voters.isSole) {
+      const contact = this.#quorumValue((voter) => voter.lastContact, now)
+      this.#leaseUntil = Math.max(this.#leaseUntil, contact + options.lease * LEASE_SAFETY_FACTOR)
+    }
     this.advanceCommit()
   }
 
-  /** The highest value that a majority of the members has reached. `own` is this node's value. */
+  /** The highest value that a quorum has reached. `own` is this node's value. */
   #quorumValue(value: (voter: FollowerProgress) => number, own: number): number {
-    const { members, options } = this.replica
-    return members.quorumValue((voter) => {
+    const { options, voters } = this.replica
+    return voters.quorumValue((voter) => {
       if (voter === options.self) return own
       const follower = this.followers.get(voter)
-      return follower === undefined ? Number.NEGATIVE_INFINITY : value(follower)
+      return follower?.countsTowardQuorum ? value(follower) : Number.NEGATIVE_INFINITY
     })
   }
 
@@ -203,34 +233,32 @@ export class VoterLeader extends LogLeader {
   }
 
   /**
-   * The highest index that is committed as soon as this follower has stored it. With three members, a leader that has
+   * The highest index that is committed as soon as this follower has stored it. With three voters, a leader that has
    * saved entry 10 needs only one more copy, so each follower may apply that entry without waiting for the next append.
    * With five, that holds only once another follower has acknowledged the entry too.
    */
   #commitWith(follower: FollowerProgress): number | undefined {
     if (!follower.countsTowardQuorum) return undefined
-    const reached = this.#quorumValue((voter) => {
-      if (voter === follower) return Number.POSITIVE_INFINITY
-      return voter.countsTowardQuorum ? voter.matchIndex : 0
-    }, this.#ownMatch)
+    const stored = (voter: FollowerProgress): number =>
+      voter === follower ? Number.POSITIVE_INFINITY : voter.matchIndex
+    const reached = this.#quorumValue(stored, this.#ownMatch)
     return reached < this.facts.termStart ? undefined : Math.min(reached, this.replica.log.last.sequence)
   }
 
   advanceCommit(): void {
-    const { allIndex, members, options } = this.replica
+    const { allIndex, voters } = this.replica
     const own = this.#ownMatch
-    const reached = this.#quorumValue((voter) => (voter.countsTowardQuorum ? voter.matchIndex : 0), own)
+    const reached = this.#quorumValue((voter) => voter.matchIndex, own)
     // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2). Suppose
-    // that this leader of term 4 has copied an entry of term 2 to a majority. A member whose log ends with an entry of
+    // that this leader of term 4 has copied an entry of term 2 to a majority. A voter whose log ends with an entry of
     // term 3 can still win the next election, and overwrite it. Once a majority has an entry of term 4, it no longer can.
     if (reached < this.facts.termStart) return
 
     this.replica.commitTo(reached)
-    let all = own
-    for (const voter of members.names) {
-      if (voter === options.self) continue
-      const follower = this.followers.get(voter)
-      all = Math.min(all, follower?.countsTowardQuorum ? follower.matchIndex : 0)
+    let all = voters.configuration?.isFixed && !voters.areAllConnected ? 0 : own
+    for (const follower of this.followers.values()) {
+      if (!this.#isNeededForAll(follower)) continue
+      all = Math.min(all, follower.isVoter && !follower.isStoring ? 0 : follower.matchIndex)
     }
 
     this.replica.allIndex = Math.max(allIndex, Math.min(all, this.replica.commitIndex))

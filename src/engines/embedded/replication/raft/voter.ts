@@ -1,132 +1,110 @@
-import { isDeepStrictEqual } from 'node:util'
 import type { RaftTerm } from '../../../../store/engine/version.ts'
-import { compareTerms, Version } from '../../../../store/engine/version.ts'
-import type { LeaderLossReason, ReplicaMeta, ReplicaOptions, Saved } from '../log/actions.ts'
-import { laterTerm, noTerm } from '../log/log.ts'
-import type { Hello, RecoverReply, Vote, VoteRequest } from '../log/messages.ts'
+import { compareTerms, fenceBaseOf, termName, toFencingToken } from '../../../../store/engine/version.ts'
+import type { LeaderLossReason, ReplicaMeta } from '../log/actions.ts'
+import type { Configuration } from '../log/configuration.ts'
+import { noTerm } from '../log/log.ts'
+import type { Vote, VoteRequest } from '../log/messages.ts'
 import { Replica } from '../replica/replica.ts'
-import { readSetup } from '../replica/setup.ts'
-import { Members } from './members.ts'
-import { Recovery, type RecoveryProgress } from './recovery.ts'
+import { Copy, type VoterOptions } from './copy.ts'
 import type { VoterLeader } from './voter-leader.ts'
+import { Voters } from './voters.ts'
 
-const INCARNATION_MODULUS = 2 ** 30
+/** Fencing tokens per millisecond between two foundings. No store commits that many entries. */
+const TOKENS_PER_MS = 1024
+/** How often the time for an election can double. The longest is then 16 heartbeats. */
+const MAX_ELECTION_DOUBLINGS = 3
 
-/** Options of a replica with members. */
-export interface VoterOptions extends ReplicaOptions {
-  readonly members: readonly string[]
+/** An election, or a pre-vote, as its candidate sees it. */
+interface Election {
+  readonly term: RaftTerm
+  readonly preVote: boolean
+  readonly votes: Set<string>
 }
 
-/**
- * Elections and recovery from state loss, as a base class of `VoterReplica`. Non-members also use it to find the
- * leader, but do not vote.
- */
+/** Terms and elections, as the base class of `VoterFollower`. Learners use it too, but do not campaign. */
 export abstract class Voter extends Replica {
+  declare readonly options: VoterOptions
+  readonly copy: Copy
+  readonly voters: Voters
   protected leading: VoterLeader | undefined
-  readonly members: Members
-  /** The members that may accept writes as leader, in order of preference. */
-  readonly loaders: readonly string[]
   /** Raft's currentTerm: the latest term that this node knows. Leaders of earlier terms are rejected. */
   protected currentTerm: RaftTerm = noTerm
-  /** The last term in which this incarnation voted. */
-  protected votedTerm: RaftTerm = noTerm
-  /** The members whose election timeouts are shorter than this node's. */
-  readonly #precedingCandidates: readonly string[]
-  /** The election in which this node is a candidate. */
+  /** The latest term that is on this node's disk. */
+  protected savedTerm: RaftTerm = noTerm
+  /** The node that leads, or campaigns for, {@link currentTerm}. */
+  protected termHolder: string | undefined
+  /** Why this copy must not campaign: see `VoterCopy.hold`. */
+  holdReason: string | undefined
   #election: Election | undefined
-  #electionAt: number | undefined
+  #electionAt = Number.NEGATIVE_INFINITY
+  /** How many elections this node has started since it last knew a leader. */
+  #attempts = 0
   #leaderSeenAt = Number.NEGATIVE_INFINITY
-  /** See {@link ReplicaMeta.incarnation}. */
-  #incarnation: number
-  #recovered = false
-  /**
-   * This voter started with a log that may lack acknowledged entries, such as the valid beginning of a damaged file.
-   * Its vote does not count towards a majority. But if a majority is in this state, only a unanimous election is
-   * possible, and that must choose the longest log, which may be this one.
-   */
-  #hasPartialLog = false
-  /** Recovery is complete, and that fact is being saved. */
-  #isSavingRecovery = false
-  #recovery: Recovery
-  #recoveryRequestedAt = Number.NEGATIVE_INFINITY
-  /** The incarnation that this recovered voter is announcing, and the members that know it. */
-  #renumbering: { readonly incarnation: number; readonly knownBy: Set<string> } | undefined
 
   constructor(options: VoterOptions) {
     super(options)
-    const { loader, members, self } = options
-    this.owners.protectRoles(options)
-    this.members = new Members(members, self)
-    this.loaders = loader ?? members
-    const candidates = [...new Set([...this.loaders, ...members])]
-    this.#precedingCandidates = candidates.slice(0, Math.max(0, candidates.indexOf(self)))
-    this.#incarnation = options.incarnation
-    this.#recovery = new Recovery(this.members.quorum)
+    this.copy = new Copy(options)
+    this.voters = new Voters(this.copy, this.peers)
   }
 
-  restore(saved: Saved): void {
-    if (!this.options.durable) return
-    const { meta } = saved
-    // A voter that has lost part of its state does not reuse its saved incarnation.
-    if (meta.recovered || meta.incarnation > 0) this.#incarnation = meta.incarnation
-    this.members.learn(meta.incarnations)
-    this.restoreLog(saved)
-    this.applyTo(saved.commitIndex ?? 0, this.options.self)
-    this.currentTerm = laterTerm(meta.currentTerm, this.log.last)
-    this.#recovered = meta.recovered
-    this.#hasPartialLog = !meta.recovered && this.log.last.sequence > 0
-    this.commitIndex = this.table.lastApplied.sequence
-  }
-
-  protected abstract becomeLeader(election: Election, unanimous: boolean): void
-  /** Called when this voter starts to count toward majorities, which may allow more entries to commit. */
-  protected abstract afterRecovery(): void
+  /**
+   * @param termStart the index of the term's first entry
+   * @param canStart see `VoterLeader.canStart`
+   */
+  protected abstract becomeLeader(term: RaftTerm, termStart: number, canStart?: () => boolean): void
 
   protected get highestTerm(): number {
     return Math.max(this.currentTerm.epoch, this.leaderTerm.epoch)
   }
 
-  protected hello(wantsReply: boolean): Hello {
-    const { client, loader } = this.options
-    const setup = JSON.stringify([[...this.members.names].sort(), loader])
-    return {
-      kind: 'hello',
-      setup,
-      client,
-      openedAt: 0,
-      hasData: this.recovered,
-      isLeader: this.leading !== undefined,
-      highestTerm: this.currentTerm.epoch,
-      wantsReply,
-    }
-  }
-
-  protected override isCompatible(peer: string, setup: string): boolean {
-    const { members, loader } = readSetup(setup)
-    if (members === undefined) return false
-    return isDeepStrictEqual(loader, this.options.loader) && this.members.agreesWith(peer, members)
-  }
-
   protected meta(): ReplicaMeta {
-    return {
-      currentTerm: this.currentTerm,
-      incarnation: this.#incarnation,
-      incarnations: this.members.incarnations,
-      recovered: this.recovered || this.#isSavingRecovery,
-    }
+    return { currentTerm: this.currentTerm, copy: this.copy.saved }
   }
 
-  // Elections
+  /** Whether this node's votes and acknowledgments are backed by its storage. */
+  get counts(): boolean {
+    return this.persistence.isWorking
+  }
+
+  get votingTerm(): RaftTerm | undefined {
+    return this.voters.includesSelf && this.counts ? this.currentTerm : undefined
+  }
+
+  /** Whether this node has a vote in the latest configuration, or in the latest one that is known to be committed. */
+  get hasVote(): boolean {
+    const committed = this.table.configuration?.sets.flat() ?? []
+    return this.voters.includesSelf || committed.some(({ copy }) => this.copy.ids.includes(copy))
+  }
+
+  /** Puts a configuration into effect. Without one, applies a change of the peers, the copy or the proofs. */
+  updateVoters(configuration: Configuration | undefined = this.voters.configuration): void {
+    this.voters.update(configuration)
+    this.leading?.votersChanged()
+
+    const election = this.#election
+    const { self } = this.options
+    if (election !== undefined && (this.voters.isSole || election.votes.has(self))) this.#addVote(election, self)
+  }
+
+  /** Finds the latest configuration, after entries were removed or the table was replaced. */
+  protected findVoters(): void {
+    const { log, table } = this
+    for (let index = log.last.sequence; index > table.lastApplied.sequence; index--) {
+      const operation = log.entry(index)?.operation
+      if (operation?.kind === 'configure') return this.updateVoters(operation.configuration)
+    }
+    this.voters.update(table.configuration)
+  }
+
+  // Timing
 
   /** Starts an election if the election timeout has expired. */
   protected tickElection(): void {
-    const { heartbeat } = this.options
-    this.#electionAt ??= this.now + heartbeat + this.#staggerMs
-    if (this.leading !== undefined || this.now < this.#electionAt) return
-    if (!this.members.includesSelf || !this.persistence.isWorking) return
-    // A voter without a log can only win unanimously, so only the first candidate needs to try.
-    if (this.recovered || this.#hasPartialLog || this.#precedingCandidates.length === 0)
-      this.startElection(true, undefined)
+    // A reopened directory may be a clone or a backup, which only the nodes that are already running can tell.
+    if (this.leading !== undefined || this.now < this.#electionAt || this.isSearching) return
+    // A node that the latest configuration removes must still campaign until that is committed, because it may have the
+    // only complete log (Ongaro 2014, section 4.2.2).
+    if (this.hasVote && this.counts && this.holdReason === undefined) this.startElection(!this.voters.isSole, undefined)
   }
 
   /** Whether no leader has been in contact for a full `lease`. */
@@ -134,14 +112,15 @@ export abstract class Voter extends Replica {
     return this.now >= this.#leaderSeenAt + this.options.lease
   }
 
-  protected leaderSeenSince(time: number): boolean {
-    return this.#leaderSeenAt > time
+  protected hasHeardFromLeader(since: number): boolean {
+    return this.#leaderSeenAt > since
   }
 
   protected leaderContacted(): void {
     this.#election = undefined
+    this.#attempts = 0
     this.#leaderSeenAt = this.now
-    this.delayElection()
+    this.#electionAt = this.now + this.options.lease
   }
 
   /**
@@ -150,11 +129,15 @@ export abstract class Voter extends Replica {
    */
   protected leaderLost(): void {
     this.#leaderSeenAt = Number.NEGATIVE_INFINITY
-    const connected = this.#precedingCandidates.filter((name) => this.peers.has(name)).length
-    const delay = this.options.heartbeat * (0.02 + connected / 2)
-    this.#electionAt = this.now + delay
-    // Timers can fire slightly early.
-    this.emit({ kind: 'wake', delay: delay + 1 })
+    this.#election = undefined
+    this.#electAfter(0.02 * this.options.heartbeat + this.#staggerMs)
+  }
+
+  /** Called when a quorum may have become possible. */
+  protected electSoon(): void {
+    const isIdle = this.leading === undefined && this.isLeaderSilent() && this.#election?.preVote !== false
+    if (!isIdle || !this.hasVote || !this.voters.isQuorum(() => true)) return
+    this.#electAfter(this.voters.isSole ? 0 : 0.02 * this.options.heartbeat + this.#staggerMs)
   }
 
   /** Postpones this node's next election by `time` milliseconds, so that another node can win. */
@@ -162,8 +145,27 @@ export abstract class Voter extends Replica {
     this.#electionAt = this.now + time + this.#staggerMs
   }
 
+  #electAfter(delay: number): void {
+    this.#electionAt = this.now + delay
+    // Timers can fire slightly early.
+    this.emit({ kind: 'wake', delay: delay + 1 })
+  }
+
+  /** Staggers elections to avoid split votes. Loaders go first, leaving nodes last, and the lost leader gets no slot. */
+  get #staggerMs(): number {
+    const { heartbeat, loader = [], self } = this.options
+    const { names } = this.voters
+    const isLeaving = (name: string): boolean => (name === self ? this.copy : this.peers.get(name))?.isLeaving === true
+    const order = [...new Set([...loader.filter((name) => names.has(name)), ...names])]
+      .filter((name) => name === self || name !== this.termHolder)
+      .sort((a, b) => Number(isLeaving(a)) - Number(isLeaving(b)))
+    return ((names.has(self) ? order.indexOf(self) : order.length) * heartbeat) / 2
+  }
+
+  // Terms
+
   /** Stops leading. Does nothing on a node that is not the leader. */
-  protected stepDown(reason: LeaderLossReason): void {
+  stepDown(reason: LeaderLossReason): void {
     if (this.leading === undefined) return
     this.leading.end()
     this.leading = undefined
@@ -171,24 +173,54 @@ export abstract class Voter extends Replica {
     this.setLeader(undefined, reason)
   }
 
-  /** Enters a later term, stepping down if this node is the leader. */
-  enterTerm(term: RaftTerm): void {
+  /** Enters a later term, stepping down if this node is the leader. @param holder its leader or candidate, if known */
+  enterTerm(term: RaftTerm, holder?: string): void {
     this.currentTerm = term
+    this.termHolder = holder
     if (this.#election !== undefined && compareTerms(term, this.#election.term) > 0) this.#election = undefined
     this.stepDown('election')
   }
 
-  /** Transfers leadership to this node itself, so that the voters do not wait for its lease to end. */
-  startTerm(above: number): void {
-    this.currentTerm = laterTerm(this.currentTerm, { epoch: above, loader: this.options.self })
-    this.startElection(false, this.leaderTerm)
+  /** Saves the current term, and then runs `then`, unless the disk fails first. */
+  protected saveTerm(then: () => void): void {
+    const term = this.currentTerm
+    this.persistence.saveMeta(() => {
+      this.savedTerm = term
+      then()
+    })
   }
 
-  /** Abandons the steps that were waiting for a save, because pending saves will not reach the disk. */
-  protected savesLost(): void {
+  /**
+   * The term in which this node would lead. It keeps the fence base of the log, which has every committed entry if this
+   * node wins, so tokens only ever increase.
+   *
+   * @param floor a token that all of the term's tokens must exceed
+   */
+  protected nextTerm(floor = 0): RaftTerm {
+    const base = Math.max(fenceBaseOf(this.log.last) ?? this.freshFence, floor)
+    return { epoch: this.currentTerm.epoch + 1, loader: termName(this.options.client, base) }
+  }
+
+  /** A token above any that an earlier store, or a voter that is now missing, can have issued. */
+  protected get freshFence(): number {
+    return Math.max(Math.floor(this.now + this.options.wallOffset()) * TOKENS_PER_MS, toFencingToken(this.log.last))
+  }
+
+  /** Transfers leadership to this node itself, so that the voters do not wait for its lease to end. */
+  raiseFence(floor: number): void {
+    if (toFencingToken(this.log.last) <= floor) this.startElection(false, this.leaderTerm, floor)
+  }
+
+  // Elections
+
+  /** Ends this node's candidacy, for example because its saves will not reach the disk. */
+  protected withdraw(): void {
     this.#election = undefined
-    this.#isSavingRecovery = false
-    this.#renumbering = undefined
+  }
+
+  /** Voids a peer's vote, which it has cast for other ids than it now has. */
+  protected forgetVote(peer: string): void {
+    this.#election?.votes.delete(peer)
   }
 
   /**
@@ -198,269 +230,70 @@ export abstract class Voter extends Replica {
    *   disrupt the leader (Ongaro 2014, section 9.6)
    * @param transferredFrom the term of the leader that transferred leadership to this node
    */
-  protected startElection(preVote: boolean, transferredFrom: RaftTerm | undefined): void {
+  protected startElection(preVote: boolean, transferredFrom: RaftTerm | undefined, floor?: number): void {
     const { heartbeat, self } = this.options
-    this.#electionAt =
-      this.now + (preVote ? heartbeat / 2 : 2 * heartbeat) + (this.#precedingCandidates.length * heartbeat) / 4
+    // Every vote waits for a sync, so on slow disks, a fixed window would never be enough.
+    const windowMs = preVote ? heartbeat / 2 : 2 * heartbeat * 2 ** Math.min(this.#attempts++, MAX_ELECTION_DOUBLINGS)
+    const term = this.nextTerm(floor)
+    if (!preVote) this.enterTerm(term, self)
+    this.#electionAt = this.now + windowMs + this.#staggerMs / 2
 
-    const term = { epoch: this.currentTerm.epoch + 1, loader: self }
-    const election = new Election(term, preVote, this.now)
+    const election: Election = { term, preVote, votes: new Set() }
     this.#election = election
+    const request: VoteRequest = { kind: 'vote-request', term, last: this.log.last, preVote, transferredFrom }
+    for (const name of this.voters.names) if (name !== self) this.send(name, request)
+    if (preVote) return this.#addVote(election, self)
 
-    const requestVotes = (): void => {
-      if (this.#election !== election) return
-      election.addVote(self, this.#ballot)
-      const request: VoteRequest = { kind: 'vote-request', term, last: this.log.last, preVote, transferredFrom }
-      for (const voter of this.members.names) if (this.peers.has(voter)) this.send(voter, request)
-      this.#countVotes()
-    }
-    if (preVote) return requestVotes()
-
-    this.enterTerm(term)
-    this.votedTerm = term
-    this.persistence.saveMeta(requestVotes)
+    this.saveTerm(() => this.#addVote(election, self))
+    // A sole voter commits nothing before its own disk has the term, so the term can share a sync with the first entry.
+    if (this.voters.isSole) this.#addVote(election, self)
   }
 
   protected voteRequested(peer: string, { term, preVote, last, transferredFrom }: VoteRequest): void {
-    if (!this.persistence.isWorking || term.loader !== peer) return
+    if (!this.counts) return
     const isLater = compareTerms(term, this.currentTerm) > 0
-    const isUpToDate = !(this.recovered || this.#hasPartialLog) || last.compare(this.log.last) >= 0
-    const granted = isLater && this.#mayLeaveLeader(transferredFrom) && isUpToDate
-    const reply = (): void => {
-      this.send(peer, { kind: 'vote', term, preVote, granted, currentTerm: this.currentTerm, ...this.#ballot })
-    }
+    const granted = isLater && this.#mayLeaveLeader(peer, transferredFrom) && last.compare(this.log.last) >= 0
+    const reply = (): void => this.send(peer, { kind: 'vote', term, preVote, granted, currentTerm: this.currentTerm })
     if (!granted || preVote) return reply()
 
     // Abandon any pre-vote, even for a later term. If it succeeded, this node would depose the leader that it elects.
     this.#election = undefined
-    this.enterTerm(term)
-    this.votedTerm = term
-    if (this.recovered) this.#leaderSeenAt = this.now
-    this.delayElection()
-    this.persistence.saveMeta(reply)
+    this.enterTerm(term, peer)
+    const awaitCandidate = (): void => {
+      this.#leaderSeenAt = this.now
+      this.delayElection()
+    }
+    awaitCandidate()
+    this.saveTerm(() => {
+      if (this.currentTerm === term) awaitCandidate()
+      reply()
+    })
   }
 
   protected voteReceived(peer: string, vote: Vote): void {
     const election = this.#election
-    this.members.learn(vote.incarnations)
-    if (this.rejectIfOutdated(peer, vote.incarnation)) return
-    if (election === undefined || election.preVote !== vote.preVote) return
-    if (compareTerms(election.term, vote.term) !== 0) return
-    if (!vote.granted) {
-      // The next election must have a later term than the voter's.
-      if (compareTerms(vote.currentTerm, this.currentTerm) > 0) this.enterTerm(vote.currentTerm)
-      return
-    }
-
-    this.members.learn([[peer, vote.incarnation]])
-    election.addVote(peer, vote)
-    this.#countVotes()
+    if (election?.preVote !== vote.preVote || compareTerms(election.term, vote.term) !== 0) return
+    if (vote.granted) this.#addVote(election, peer)
+    // The next election must have a later term than the voter's.
+    else if (compareTerms(vote.currentTerm, this.currentTerm) > 0) this.enterTerm(vote.currentTerm)
   }
 
-  #countVotes(): void {
-    const { members } = this
-    const election = this.#election
-    if (election === undefined) return
-    const { granted, recovered } = election.count((voter, incarnation) => members.isOutdated(voter, incarnation))
-    const unanimous = granted === members.names.length
-    if (!unanimous && recovered < members.quorum) return
+  #addVote(election: Election, voter: string): void {
+    if (this.#election !== election) return
+    election.votes.add(voter)
+    if (!this.voters.isQuorum((name) => election.votes.has(name))) return
     if (election.preVote) return this.startElection(false, undefined)
+
     this.#election = undefined
-    this.becomeLeader(election, unanimous)
+    this.#attempts = 0
+    this.becomeLeader(election.term, this.log.last.sequence + 1)
   }
 
   /** Whether the current leader's lease allows a vote for a new leader. */
-  #mayLeaveLeader(transferredFrom: RaftTerm | undefined): boolean {
+  #mayLeaveLeader(candidate: string, transferredFrom: RaftTerm | undefined): boolean {
+    // A leader that campaigns has stepped down. Its heartbeats may only have waited while this node was frozen.
+    if (candidate === this.termHolder) return true
     if (transferredFrom !== undefined && compareTerms(transferredFrom, this.leaderTerm) === 0) return true
     return this.leading === undefined ? this.isLeaderSilent() : this.now >= this.leading.leaseUntil
-  }
-
-  /** Staggers elections to avoid split votes. The unresponsive leader does not get a slot. */
-  get #staggerMs(): number {
-    const { length } = this.#precedingCandidates.filter((name) => name !== this.currentTerm.loader)
-    return (length * this.options.heartbeat) / 2
-  }
-
-  get #ballot(): Ballot {
-    return { recovered: this.recovered, incarnation: this.#incarnation, incarnations: this.members.incarnations }
-  }
-
-  // Recovery of a voter that has lost its state
-
-  /**
-   * Whether this voter's state is complete, so that it counts toward majorities. False after a member restarts without
-   * its data, and on the members of a new store.
-   */
-  get recovered(): boolean {
-    return this.#recovered
-  }
-
-  /** Whether this node's votes and acknowledgments count toward majorities. */
-  get counts(): boolean {
-    return this.#recovered && this.persistence.isWorking
-  }
-
-  override get votingTerm(): RaftTerm | undefined {
-    return this.members.includesSelf && this.counts ? this.currentTerm : undefined
-  }
-
-  /** This member has lost its state, or never had any. */
-  protected get isRecovering(): boolean {
-    return this.members.includesSelf && !this.#recovered
-  }
-
-  protected get incarnation(): number {
-    return this.#incarnation
-  }
-
-  /** The incarnation that the other members must learn, if any. */
-  get #announcedIncarnation(): number | undefined {
-    return this.#renumbering?.incarnation ?? (this.isRecovering ? this.#incarnation : undefined)
-  }
-
-  protected tickRecovery(): void {
-    if (this.#announcedIncarnation === undefined) return
-    if (this.now - this.#recoveryRequestedAt >= this.options.heartbeat) this.#requestRecovery()
-  }
-
-  protected requestRecoveryFrom(peer: string): void {
-    const incarnation = this.#announcedIncarnation
-    if (incarnation !== undefined && this.members.has(peer)) this.send(peer, { kind: 'recover', incarnation })
-  }
-
-  protected recoverReplyReceived(peer: string, reply: RecoverReply): void {
-    if (reply.incarnation !== (this.#announcedIncarnation ?? this.#incarnation)) return
-    this.members.learn(reply.incarnations)
-    if (this.recovered || this.#isSavingRecovery) return this.#renumber(peer, reply)
-    if (reply.known > this.#incarnation) {
-      this.#incarnation = this.#incarnationAbove(reply.known)
-      this.#recovery = new Recovery(this.members.quorum)
-      return this.#requestRecovery()
-    }
-    const earliest = this.#recovery.replyReceived(peer, reply, this.members.names.includes(peer))
-    if (earliest !== undefined && compareTerms(earliest, this.currentTerm) > 0) this.enterTerm(earliest)
-  }
-
-  /** Overtakes a dead incarnation with a higher number, without losing any state: see `VoterReplica`. */
-  #renumber(peer: string, { incarnation, known }: RecoverReply): void {
-    if (known > incarnation) {
-      this.#renumbering = { incarnation: this.#incarnationAbove(known), knownBy: new Set([this.options.self]) }
-      return this.#requestRecovery()
-    }
-    if (this.#renumbering === undefined || !this.members.names.includes(peer)) return
-    if (this.#renumbering.knownBy.add(peer).size < this.members.quorum) return
-
-    this.#incarnation = incarnation
-    this.#renumbering = undefined
-    this.replies.isDue = true
-  }
-
-  /**
-   * Returns an incarnation above `known` that another process of this member is very unlikely to have used.
-   *
-   * `known + 1` would not be unique. Suppose that the members know `a` as incarnation 905, and its clock is set back:
-   *
-   * 1. `a` restarts as 342, learns of 905, and picks 906. It reaches only `b` with that number, votes for `b`, and dies.
-   * 2. `a` restarts as 417. It cannot reach `b`, learns of 905 from the other members, and also picks 906.
-   * 3. `b` cannot tell the two processes apart, so it still counts a vote that `a` has forgotten and may contradict.
-   *
-   * Each process therefore keeps the low bits of its initial number, which come from its start time and a random part.
-   * With a modulus of 100, the two processes would pick 942 and 917. The second one moves on to 1017 when it learns of
-   * 942, and that voids the vote.
-   */
-  #incarnationAbove(known: number): number {
-    const own = this.options.incarnation
-    return own + (Math.floor((known - own) / INCARNATION_MODULUS) + 1) * INCARNATION_MODULUS
-  }
-
-  /** Whether a message comes from an outdated incarnation. If so, tells the sender, which may still be running. */
-  rejectIfOutdated(peer: string, incarnation: number): boolean {
-    if (!this.members.isOutdated(peer, incarnation)) return false
-    this.replyToRecover(peer, incarnation)
-    return true
-  }
-
-  /** Completes the recovery if this voter has caught up. */
-  protected checkRecovery(progress: RecoveryProgress): void {
-    if (!this.isRecovering || this.#isSavingRecovery || !this.persistence.isWorking) return
-    if (this.#recovery.isComplete(progress)) this.completeRecovery()
-  }
-
-  protected completeRecovery(): void {
-    this.#isSavingRecovery = true
-    this.persistence.saveMeta(() => {
-      this.#recovered = true
-      this.#isSavingRecovery = false
-      this.afterRecovery()
-    })
-  }
-
-  /** Replies to a voter that has lost its state, and remembers its new incarnation. */
-  protected replyToRecover(peer: string, incarnation: number): void {
-    const known = this.members.incarnationOf(peer)
-    const reply = (): void => {
-      const { leaderTerm, log } = this
-      const last = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence)
-      this.send(peer, {
-        kind: 'recover-reply',
-        incarnation,
-        known: Math.max(known, incarnation),
-        currentTerm: this.currentTerm,
-        recovered: this.counts,
-        incarnations: this.members.incarnations,
-        leaderLast: this.leading && last,
-      })
-    }
-    if (incarnation <= known) return reply()
-
-    this.members.learn([[peer, incarnation]])
-    this.#election?.removeVote(peer)
-    if (this.peers.has(peer)) this.leading?.follow(peer)
-    this.persistence.saveMeta(reply)
-  }
-
-  #requestRecovery(): void {
-    this.#recoveryRequestedAt = this.now
-    // While a member is being removed, it can still be the leader.
-    for (const peer of this.peers.keys()) this.requestRecoveryFrom(peer)
-  }
-}
-
-/** The voter's state, as reported in its vote. */
-export type Ballot = Pick<Vote, 'recovered' | 'incarnation' | 'incarnations'>
-
-/** An election, or a pre-vote, as its candidate sees it. */
-export class Election {
-  readonly term: RaftTerm
-  readonly preVote: boolean
-  readonly startedAt: number
-  readonly #votes = new Map<string, Ballot>()
-
-  constructor(term: RaftTerm, preVote: boolean, startedAt: number) {
-    this.term = term
-    this.preVote = preVote
-    this.startedAt = startedAt
-  }
-
-  addVote(voter: string, ballot: Ballot): void {
-    this.#votes.set(voter, ballot)
-  }
-
-  removeVote(voter: string): void {
-    this.#votes.delete(voter)
-  }
-
-  /** Counts the votes, ignoring any from incarnations that have since lost their state. */
-  count(isOutdated: (voter: string, incarnation: number) => boolean): {
-    readonly granted: number
-    readonly recovered: number
-  } {
-    let [granted, recovered] = [0, 0]
-    for (const [voter, ballot] of this.#votes) {
-      if (isOutdated(voter, ballot.incarnation)) continue
-      granted++
-      if (ballot.recovered) recovered++
-    }
-    return { granted, recovered }
   }
 }

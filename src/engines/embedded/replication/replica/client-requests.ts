@@ -4,9 +4,6 @@ import type { PeerLimits, Refusal, ReplicaAction, RequestOptions } from '../log/
 import { type Increment, type LogEntry, type Operation, type Outcome, sizeOf } from '../log/log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Request } from '../log/messages.ts'
 
-/** Whether a merge may have undone a write that was applied with this version. */
-type DiscardCheck = (request: Pick<Request, 'operation' | 'fence'>, version: Version) => boolean
-
 interface PendingWrite {
   readonly operation: Operation | Increment
   readonly durability: Durability
@@ -22,8 +19,6 @@ interface PendingWrite {
   written: Uint8Array | undefined
   /** The index at which the outcome was decided, in the log of the current leader. */
   index: number
-  /** See {@link ClientRequests.doubtPending}. */
-  mayBeDiscarded: DiscardCheck | undefined
 }
 
 /**
@@ -85,7 +80,6 @@ export class ClientRequests {
       outcome: undefined,
       written: undefined,
       index: 0,
-      mayBeDiscarded: undefined,
     }
     this.#writes.set(request, { operation, durability, bytes, fence, lease, ...rest })
     this.#unsent.add(request)
@@ -100,11 +94,6 @@ export class ClientRequests {
     this.#writes.delete(request)
     this.#unsent.delete(request)
     this.#applied.delete(request)
-  }
-
-  /** Checks the writes that are pending now before they are acknowledged, and rejects those that may be discarded. */
-  doubtPending(mayBeDiscarded: DiscardCheck): void {
-    for (const write of this.#writes.values()) write.mayBeDiscarded = mayBeDiscarded
   }
 
   requestLease(request: LeaseRequest): void {
@@ -205,10 +194,7 @@ export class ClientRequests {
         const { outcome, written, index, durability } = write
         if (outcome === undefined || reached[durability] < index) continue
         this.forget(request)
-        if (outcome.changed.length > 0 && write.mayBeDiscarded?.(write, outcome.version)) {
-          const message = 'the loader was replaced before the write was replicated, and a merge may have discarded it'
-          this.#emit({ kind: 'refused', request, code: 'ERR_NO_LOADER', message })
-        } else this.#emit({ kind: 'settled', request, outcome, written })
+        this.#emit({ kind: 'settled', request, outcome, written })
       }
     }
     for (const [request, version] of this.#awaitingValue) {
@@ -261,12 +247,13 @@ export class ClientRequests {
 }
 
 /**
- * A leader's refusal covers only its own copy of a resent write. An earlier leader's copy can still be merged or
+ * A leader's refusal covers only its own copy of a resent write. An earlier leader's copy can still be
  * committed, so the caller must not get a code that means "not applied".
  */
 function toUnknownOutcome(refusal: Refusal): Refusal {
   const { code, message } = refusal
   if (code === 'ERR_NO_LOADER' || code === 'ERR_NO_QUORUM' || code === 'ERR_STORE_DISK') return refusal
+  if (code === 'ERR_STORE_SPLIT') return refusal
   // The holder of an ended lease asks for the key again, and gets its own value if that was stored.
   if (code === 'ERR_COMPUTE_TIMEOUT') return refusal
   return {

@@ -1,6 +1,6 @@
 import { keyWithin } from '../../../../store/engine/namespace-keys.ts'
 import type { Version } from '../../../../store/engine/version.ts'
-import { NO_VERSION, type Operation } from '../log/log.ts'
+import { CLEAR_MARKER, NO_VERSION, type Operation } from '../log/log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from '../log/messages.ts'
 
 /** A request that holds the lease of its key, or waits for the key's value. */
@@ -24,9 +24,6 @@ interface KeyLease {
   /** In arrival order. */
   readonly waiting: Set<LeaseClaim>
 }
-
-/** Followed by a namespace's prefix. `clear` deletes this key, which never exists, so the deletion changes no data. */
-export const CLEAR_MARKER = '\0clear\0'
 
 /** Maximum number of keys being computed concurrently. */
 const MAX_LEASES = 1_000_000

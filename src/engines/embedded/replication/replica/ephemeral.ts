@@ -1,12 +1,6 @@
 import { setLatest } from '../../../../base/maps.ts'
 import { PauseDetector } from '../../../../base/pause-detector.ts'
-import {
-  candidateNode,
-  isRoleKey,
-  isStartupKey,
-  revocationDelayMs,
-  startupKey,
-} from '../../../../store/engine/role-rules.ts'
+import { isRoleKey, isStartupKey, revocationDelayMs, startupKey } from '../../../../store/engine/role-rules.ts'
 import { ownerId, type StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../../store/engine/version.ts'
 import { toFencingToken } from '../../../../store/engine/version.ts'
@@ -16,12 +10,8 @@ const MAX_DISCONNECTED_OWNERS = 10_000
 
 /** One incarnation of a node's store, as the owner of its ephemeral values. */
 interface Peer {
-  readonly name: string
   readonly owner: number
-  readonly connectedAt: number
   contactedAt: number
-  /** The store is known to have closed, or its process to have exited. */
-  hasExited: boolean
 }
 
 interface OwnedValues {
@@ -34,7 +24,7 @@ interface OwnedValues {
  * Finds ephemeral values whose owners are gone, so that the leader can remove them: immediately if the owner has
  * disconnected, and after `lease` if the owner is unresponsive or was never seen.
  *
- * Role keys can stay longer. A starting holder may be unresponsive while its startup key exists. With members, a holder
+ * Role keys can stay longer. A starting holder may be unresponsive while its startup key exists. A holder
  * that may still be running gets time to notice that it has lost its role: see `role-rules.ts`.
  */
 export class EphemeralOwners {
@@ -49,13 +39,14 @@ export class EphemeralOwners {
   #isCheckDue = false
   /** The last check kept a role key whose owner otherwise appears to be gone. */
   #isDeferringRevocation = false
-  /** Set only in stores with members. */
-  #roles: { readonly self: string; readonly revocationDelayMs: number } | undefined
-  /** When this node last received log entries or a snapshot. */
-  #logReceivedAt = Number.NEGATIVE_INFINITY
+  readonly #revocationDelayMs: number
+  /** The owners whose stores are known to have closed, or whose processes have exited. */
+  readonly #exited = new Map<number, true>()
 
   /** @param self this node's owner ID */
-  constructor(self: number, lease: number) {
+  constructor(self: number, timing: { readonly heartbeat: number; readonly lease: number }) {
+    const { lease } = timing
+    this.#revocationDelayMs = revocationDelayMs(timing)
     this.#self = self
     this.#leaseMs = lease
     this.#pauses = new PauseDetector(lease)
@@ -65,27 +56,14 @@ export class EphemeralOwners {
     const owner = ownerId(client)
     if (this.#peers.get(peer)?.owner === owner) return this.contacted(peer, now)
 
-    this.#peers.set(peer, { name: peer, owner, connectedAt: now, contactedAt: now, hasExited: false })
+    this.#peers.set(peer, { owner, contactedAt: now })
     this.#disconnected.delete(owner)
-    // A node has one incarnation at a time.
-    for (const earlier of this.#disconnected.values()) if (earlier.name === peer) earlier.hasExited = true
     this.#isCheckDue = true
   }
 
-  /** Delays the revocation of a role until its holder must have noticed the loss. Used in stores with members. */
-  protectRoles({ self, heartbeat }: { readonly self: string; readonly heartbeat: number }): void {
-    this.#roles = { self, revocationDelayMs: revocationDelayMs({ heartbeat, lease: this.#leaseMs }) }
-  }
-
-  logReceived(now: number): void {
-    this.#logReceivedAt = now
-  }
-
-  /** A disconnected incarnation has closed its store, or its process has exited. */
+  /** An incarnation has closed its store, or its process has exited. A reused name proves neither. */
   exited(client: string): void {
-    const known = this.#disconnected.get(ownerId(client))
-    if (known === undefined) return
-    known.hasExited = true
+    setLatest(this.#exited, ownerId(client), true, MAX_DISCONNECTED_OWNERS)
     this.#isCheckDue = true
   }
 
@@ -103,16 +81,11 @@ export class EphemeralOwners {
   }
 
   /**
-   * Called when this node becomes the leader.
-   *
-   * @param previous the previous leader, which may already have been unresponsive for a while. All other nodes get a
-   *   fresh timeout, because they do not send anything to a follower
+   * Called when this node becomes the leader. Every delay starts again, because roles are renewed by reads, which leave no
+   * trace in the log.
    */
-  lead(entries: Iterable<readonly [string, StoredEntry]>, previous: string | undefined, now: number): void {
-    for (const peer of [...this.#peers.values(), ...this.#disconnected.values()]) {
-      // The previous leader's last renewal may have arrived through another node.
-      peer.contactedAt = peer.name === previous ? Math.max(peer.contactedAt, this.#logReceivedAt) : now
-    }
+  lead(entries: Iterable<readonly [string, StoredEntry]>, now: number): void {
+    for (const peer of [...this.#peers.values(), ...this.#disconnected.values()]) peer.contactedAt = now
     this.#pauses.tick(now)
     this.#isCheckDue = true
     for (const [, entry] of entries) this.changed(undefined, entry, now)
@@ -157,13 +130,13 @@ export class EphemeralOwners {
       if (owner === this.#self) continue
       const peer = this.#disconnected.get(owner) ?? [...this.#peers.values()].find((other) => other.owner === owner)
       const silence = now - (peer?.contactedAt ?? owned.since)
-      const isDisconnected = this.#disconnected.has(owner)
+      const isDisconnected = this.#disconnected.has(owner) || this.#exited.has(owner)
       if (!isDisconnected && silence < this.#leaseMs) continue
 
       for (const [key, version] of owned.versions) {
         if (orphans.length >= limit) return orphans
         const isConnected = peer !== undefined && !isDisconnected
-        if ((isConnected && isStarting(key, version, owned)) || this.#mayStillHold(key, peer, silence)) {
+        if ((isConnected && isStarting(key, version, owned)) || this.#mayStillHold(key, owner, silence)) {
           this.#isDeferringRevocation = true
           continue
         }
@@ -176,14 +149,8 @@ export class EphemeralOwners {
   }
 
   /** Whether a key belongs to a role, and its owner may believe that it holds the role. */
-  #mayStillHold(key: string, owner: Peer | undefined, silence: number): boolean {
-    if (this.#roles === undefined || !isRoleKey(key) || silence >= this.#roles.revocationDelayMs) return false
-    if (owner !== undefined) return !owner.hasExited
-
-    // This node never met the owner. An incarnation that connected after the key had arrived here must be a later one.
-    const node = candidateNode(key)
-    const connectedAt = this.#peers.get(node)?.connectedAt ?? Number.NEGATIVE_INFINITY
-    return node !== this.#roles.self && connectedAt <= this.#logReceivedAt
+  #mayStillHold(key: string, owner: number, silence: number): boolean {
+    return isRoleKey(key) && silence < this.#revocationDelayMs && !this.#exited.has(owner)
   }
 
   #forget(owner: number, key: string): void {

@@ -1,7 +1,7 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import type { LeaderComparison } from '../log/comparison.ts'
 import { type Log, sizeOf } from '../log/log.ts'
-import { type Append, type DifferencesPart, NO_JOIN, type SnapshotPart } from '../log/messages.ts'
+import type { Append, DifferencesPart, SnapshotPart } from '../log/messages.ts'
 import type { Snapshot } from '../log/snapshot.ts'
 import { HeldRequests } from './held-requests.ts'
 
@@ -53,12 +53,22 @@ export class FollowerProgress {
   /** The highest index that the follower has stored. */
   matchIndex = 0
   /**
-   * Time of the last contact, on the leader's clock. For voters, this is when the leader sent the message that they
+   * Time of the last contact, on the leader's clock. It is when the leader sent the message that the follower
    * acknowledged, because the leader's lease is measured from that moment.
    */
   lastContact = Number.NEGATIVE_INFINITY
-  /** Whether the follower counts toward a majority. */
-  countsTowardQuorum = false
+  /** Whether the follower has a vote. */
+  isVoter = false
+  /** Whether the follower's acknowledgments are backed by its storage. */
+  isStoring = false
+  /** Whether the follower's event loop is free enough for it to lead. */
+  isResponsive = false
+  /** When the leader began to replicate to the follower. */
+  followedAt = Number.NEGATIVE_INFINITY
+  /** The highest index that may be sent. */
+  sendLimit = Number.POSITIVE_INFINITY
+  /** The follower has caught up once it has stored this index. */
+  #catchUpIndex = 0
   /**
    * Whether the follower has replied to this leader. Requests that arrive before then may have been meant for an
    * earlier leader, in which case their predecessors are missing here. The follower resends all of them just before its
@@ -66,25 +76,16 @@ export class FollowerProgress {
    */
   hasReplied = false
   readonly held: HeldRequests
-  readonly joinId: number
   /** For the next append: see {@link Append.commitIfStored}. */
   commitIfStored: number | undefined
-  /** When the follower last missed its reply deadline. */
-  lateAt = Number.NEGATIVE_INFINITY
-  /** Send a snapshot one part at a time, because another follower's copy is more urgent. */
-  isThrottled = false
   /** The index that the leader needs this follower to acknowledge. */
   #awaitedIndex = 0
   /** The index up to which the leader has requested an acknowledgment. */
   #ackRequestedIndex = 0
-  /** When the outstanding acknowledgment was requested. */
-  #ackRequestedAt: number | undefined
   /** The last commit index that was sent. */
   #sentCommit = -1
   /** The commit index that the follower will infer once it has stored everything sent so far. */
   #expectedCommit = -1
-  /** The last {@link Append.commitIfStored} that was sent. */
-  #sentCommitIfStored = -1
   #sentAll = -1
   /**
    * The highest indexes that may hold the follower's own writes, for `majority` and `all` durability. The follower is
@@ -95,7 +96,7 @@ export class FollowerProgress {
   #sentAt = Number.NEGATIVE_INFINITY
   #nextIndex: number
   /** The matching index is not known yet. */
-  #isProbing: boolean
+  #isProbing = true
   /** The next probe has not been sent yet. */
   #probeDue = true
   /** The follower has applied entries that this leader's log never had. */
@@ -107,17 +108,12 @@ export class FollowerProgress {
   #transferredAt = Number.NEGATIVE_INFINITY
 
   /**
-   * @param nextIndex the first entry to send or probe
-   * @param probe whether the matching index has to be found first
-   * @param joinId the ID of the follower's join, in a store without members. Such a follower applies entries
-   *   immediately and does not need to hear about every commit
+   * @param nextIndex the entry after the first one to probe
    * @param held requests already received on this connection, which the follower will not resend
    */
-  constructor(nextIndex: number, probe: boolean, joinId = NO_JOIN, held: HeldRequests = new HeldRequests()) {
-    this.joinId = joinId
+  constructor(nextIndex: number, held: HeldRequests = new HeldRequests()) {
     this.held = held
     this.#nextIndex = nextIndex
-    this.#isProbing = probe
     // Any earlier entry may be a write that the follower submitted to the previous leader.
     this.#requested = { commit: nextIndex - 1, all: nextIndex - 1 }
   }
@@ -133,10 +129,24 @@ export class FollowerProgress {
     return this.#requested.commit
   }
 
-  /** Records whether the follower counts. While it did not, it acknowledged entries that it had only in memory. */
-  setCounts(counts: boolean): void {
-    if (counts && !this.countsTowardQuorum) this.matchIndex = 0
-    this.countsTowardQuorum = counts
+  get countsTowardQuorum(): boolean {
+    return this.isVoter && this.isStoring
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.isStoring && this.matchIndex >= this.#catchUpIndex
+  }
+
+  followed(now: number, catchUpIndex: number): void {
+    this.followedAt = now
+    this.#catchUpIndex = catchUpIndex
+    this.awaitReply(catchUpIndex)
+  }
+
+  /** Records whether the follower stores entries. While it did not, it acknowledged entries that it had only in memory. */
+  setStoring(isStoring: boolean): void {
+    if (isStoring && !this.isStoring) this.matchIndex = 0
+    this.isStoring = isStoring
   }
 
   contacted(now: number): void {
@@ -148,33 +158,9 @@ export class FollowerProgress {
     if (index > this.matchIndex) this.#awaitedIndex = Math.max(this.#awaitedIndex, index)
   }
 
-  /** Whether a requested acknowledgment is outstanding. */
-  get isAwaited(): boolean {
-    return this.#ackRequestedAt !== undefined
-  }
-
-  /** Whether a requested acknowledgment has been outstanding for `timeoutMs`. Returns true only once per timeout. */
-  checkAckTimeout(now: number, timeoutMs: number): boolean {
-    if (this.#ackRequestedAt === undefined || now - Math.max(this.#ackRequestedAt, this.lastContact) < timeoutMs)
-      return false
-    this.#ackRequestedAt = undefined
-    this.lateAt = now
-    return true
-  }
-
-  /** Whether a snapshot is being sent. */
-  get isTransferring(): boolean {
-    return this.#transfer !== undefined
-  }
-
   /** The comparison that the snapshot is waiting for. */
   get comparison(): LeaderComparison | undefined {
     return this.#transfer?.comparison
-  }
-
-  /** The number of snapshot parts that the follower has acknowledged. */
-  get partsReceived(): number {
-    return (this.#transfer?.acknowledgedPart ?? -1) + 1
   }
 
   /** Entries after this index must stay in the log for this follower. */
@@ -188,7 +174,7 @@ export class FollowerProgress {
   }
 
   /** Sends a snapshot instead of entries. */
-  sendSnapshot({ snapshot, comparison }: Copy): void {
+  #sendSnapshot({ snapshot, comparison }: Copy): void {
     this.close()
     this.#transfer = { snapshot, comparison, kind: 'snapshot', nextPart: 0, acknowledgedPart: -1 }
     this.requested(snapshot.lastIncluded.sequence, true)
@@ -218,7 +204,6 @@ export class FollowerProgress {
     }
 
     this.matchIndex = Math.max(this.matchIndex, index)
-    if (index >= this.#ackRequestedIndex) this.#ackRequestedAt = undefined
     let acknowledged = 0
     for (const { lastIndex, bytes } of this.#sent) {
       if (lastIndex > index) break
@@ -286,7 +271,7 @@ export class FollowerProgress {
   ): Generator<Append | SnapshotPart | DifferencesPart, void, undefined> {
     if (this.#transfer === undefined && (this.#diverged || log.at(this.#nextIndex - 1) === undefined)) {
       this.#diverged = false
-      this.sendSnapshot(takeSnapshot())
+      this.#sendSnapshot(takeSnapshot())
     }
 
     if (this.#transfer !== undefined) {
@@ -299,11 +284,12 @@ export class FollowerProgress {
     }
 
     let heartbeatDue = heartbeat
-    while (!this.#isProbing && this.#sentBytes < WINDOW_BYTES && this.#nextIndex <= log.last.sequence) {
+    const limit = Math.min(log.last.sequence, this.sendLimit)
+    while (!this.#isProbing && this.#sentBytes < WINDOW_BYTES && this.#nextIndex <= limit) {
       const previous = log.at(this.#nextIndex - 1)
       if (previous === undefined) return
 
-      const entries = log.after(previous.sequence, MAX_MESSAGE_BYTES)
+      const entries = log.after(previous.sequence, MAX_MESSAGE_BYTES, limit)
       let bytes = 0
       for (const entry of entries) bytes += sizeOf(entry)
       this.#nextIndex += entries.length
@@ -336,14 +322,13 @@ export class FollowerProgress {
     }
 
     const { kind, snapshot } = transfer
-    const { id, lastIncluded, vector, sessions } = snapshot
-    const window = this.isThrottled ? 1 : MAX_PARTS_IN_FLIGHT
-    const end = Math.min(transfer.acknowledgedPart + window, transfer.nextPart + PARTS_PER_TURN - 1)
+    const { header, id, lastIncluded, vector, sessions } = snapshot
+    const end = Math.min(transfer.acknowledgedPart + MAX_PARTS_IN_FLIGHT, transfer.nextPart + PARTS_PER_TURN - 1)
     while (transfer.nextPart <= end) {
       const entries = snapshot.next(MAX_PART_ENTRIES, MAX_PART_BYTES)
-      const last = snapshot.done ? { vector, sessions } : undefined
+      const last = snapshot.done ? { vector, sessions, header } : undefined
       const index = transfer.nextPart++
-      yield { kind, term, joinId: this.joinId, id, index, lastIncluded, entries, last }
+      yield { kind, term, id, index, lastIncluded, entries, last }
       if (last === undefined) continue
 
       this.close()
@@ -358,27 +343,15 @@ export class FollowerProgress {
     return Math.min(this.#awaitedIndex, this.#nextIndex - 1) > Math.max(this.#ackRequestedIndex, this.matchIndex)
   }
 
-  /**
-   * Whether to send the follower the new commit index immediately. In a store without `members`, this is needed only if
-   * one of the follower's own requests is waiting for it. Any other update is piggybacked on the next append or
-   * heartbeat.
-   */
+  /** Whether the follower has entries that it does not know to be committed. */
   #waitsForCommit(head: AppendHead): boolean {
-    return (this.#storeHasMembers && this.#knownCommit < head.commitIndex) || this.#waitsForOwnWrite(head)
+    return this.#knownCommit < head.commitIndex || this.#waitsForOwnWrite(head)
   }
 
   /** Whether one of the follower's own requests is waiting for a new commit index. */
   #waitsForOwnWrite({ commitIndex, allIndex }: AppendHead): boolean {
     const { all, commit } = this.#requested
-    if (this.#knownCommit < Math.min(commitIndex, commit) || this.#sentAll < Math.min(allIndex, all)) return true
-    // The follower's own copy can complete the majority for its write before the leader hears about that copy.
-    const known = Math.max(this.#knownCommit, this.#sentCommitIfStored)
-    return !this.#storeHasMembers && known < Math.min(this.commitIfStored ?? -1, commit)
-  }
-
-  /** Only followers of a store without members join their leader. */
-  get #storeHasMembers(): boolean {
-    return this.joinId === NO_JOIN
+    return this.#knownCommit < Math.min(commitIndex, commit) || this.#sentAll < Math.min(allIndex, all)
   }
 
   get #knownCommit(): number {
@@ -391,15 +364,9 @@ export class FollowerProgress {
     this.#sentAt = head.sentAt
     this.#sentCommit = head.commitIndex
     this.#sentAll = head.allIndex
-    this.#sentCommitIfStored = commitIfStored
-
-    // Without members, a stale follower infers no commit, so an empty append does not replace the commit index.
-    if (entries.length > 0 || this.#storeHasMembers) this.#expectedCommit = Math.min(commitIfStored, last)
+    this.#expectedCommit = Math.min(commitIfStored, last)
     const asks = mustReply || this.#awaitedIndex > this.#ackRequestedIndex
-    if (asks) {
-      this.#ackRequestedIndex = last
-      this.#ackRequestedAt ??= head.sentAt
-    }
+    if (asks) this.#ackRequestedIndex = last
     return { kind: 'append', ...head, previous, entries, commitIfStored, canWait: !asks }
   }
 

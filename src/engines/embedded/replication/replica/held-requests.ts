@@ -42,11 +42,6 @@ export class HeldRequests {
   }
 }
 
-/** Whether a request depends on earlier writes, or determines who holds a role. */
-export function isConditional(request: Pick<Request, 'operation' | 'fence'>): boolean {
-  return request.operation.kind === 'increment' || isLagExempt(request)
-}
-
 /** Whether a request has a fence or an expected version, or writes an ephemeral value. */
 export function isLagExempt({ fence, operation }: Pick<Request, 'operation' | 'fence'>): boolean {
   if (fence !== undefined) return true

@@ -9,6 +9,7 @@ import { type Increment, type Log, type LogEntry, NO_WRITE, type Operation, type
 import type {
   Appended,
   CompareReply,
+  Hello,
   LeaseAnswer,
   LeaseEnd,
   LeaseLost,
@@ -20,7 +21,6 @@ import type {
   Submit,
   Used,
 } from '../log/messages.ts'
-import type { PeerInfo } from '../log/rank.ts'
 import { liveAt, type Table, type TableChange } from '../log/table.ts'
 import { type ClientRequests, RequestBacklog } from './client-requests.ts'
 import { ComputeLeaseTable } from './compute-leases.ts'
@@ -39,7 +39,7 @@ const MAX_UNCOMMITTED_BYTES = 512 * 1024 * 1024
 const INDEXED_PER_TURN = 10_000
 
 /** Properties of the leader's term that are included in every append. */
-export type TermInfo = Pick<AppendHead, 'acceptsWrites' | 'termStart' | 'unanimous'>
+export type TermInfo = Pick<AppendHead, 'acceptsWrites' | 'termStart'>
 
 /** A read that waits for its index. Pass the same object to every call of {@link LogLeader.readIndexFor}. */
 export interface IndexQuery {
@@ -55,13 +55,11 @@ export interface LeaderContext {
   readonly persistence: Persistence
   readonly requests: ClientRequests
   readonly owners: EphemeralOwners
-  readonly peers: ReadonlyMap<string, PeerInfo>
+  readonly peers: ReadonlyMap<string, Hello>
   readonly leaderTerm: RaftTerm
-  readonly lastLeader: string | undefined
   readonly diskRefusal: Refusal | undefined
   readonly quota: Quota
   readonly now: number
-  readonly isSealed: boolean
   commitIndex: number
   allIndex: number
   tooLarge(operation: Operation | Increment): string | undefined
@@ -94,13 +92,11 @@ export abstract class LogLeader {
   readonly #held = new HeldRequests()
   /** Whether any node may have held requests. */
   #hasHeld = false
-  /** The nodes whose requests were appended in this turn. */
-  readonly #waiting = new Set<string>()
   /** At least one request in this turn needs `all` durability. */
   #waitsForAll = false
 
   constructor(replica: LeaderContext, facts: TermInfo) {
-    const { lastLeader, log, now, options, owners, table } = replica
+    const { log, now, options, owners, table } = replica
     const { cache, limits, wallOffset } = options
     this.replica = replica
     this.facts = facts
@@ -117,7 +113,7 @@ export abstract class LogLeader {
 
     this.#unindexed = table.entries()
     this.#indexNext()
-    owners.lead(table.ephemeral, lastLeader, now)
+    owners.lead(table.ephemeral, now)
     this.#speculative.lead(log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
   }
 
@@ -127,12 +123,10 @@ export abstract class LogLeader {
   protected abstract canAppend(request: Request): boolean
   /** Explains why a write cannot get `all` durability. Undefined if it can. */
   protected abstract explainMissingCopy(): string | undefined
-  /**
-   * Requests acknowledgments from the followers that are needed to commit the next entries.
-   *
-   * @param waiting the nodes whose requests are in those entries
-   */
-  protected abstract awaitReplies(waiting: ReadonlySet<string>): void
+  /** Requests the acknowledgments that are needed to commit the next entries. */
+  protected abstract awaitReplies(): void
+  /** Requests the acknowledgments that `all` durability needs. */
+  protected abstract awaitEveryCopy(): void
   /** Sends new entries to the followers. */
   abstract replicate(): void
   /** Handles a follower's acknowledgment. */
@@ -332,19 +326,18 @@ export abstract class LogLeader {
         ? this.#resolveIncrement(request, operation, at)
         : this.keyLeases.screen(node, lease, keepExpiries(operation, this.#speculative, at))
     if (lease !== undefined) {
-      // This must precede the append, because a store without members applies the entry immediately.
       const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
       this.keyLeases.completed(node, lease, version)
     }
 
-    this.#append(request, appended, at)
+    const isComputed = lease !== undefined && appended.kind === 'write'
+    this.#append(request, isComputed ? { ...appended, isComputed } : appended, at)
     if (lease !== undefined || isLagExempt(request)) this.exactIndex = log.last.sequence
     this.#markWaiting(node, request)
   }
 
   /** Records that the node is waiting for the last log entry to be replicated. */
   #markWaiting(node: string, { all }: Request): void {
-    this.#waiting.add(node)
     this.#waitsForAll ||= all
     this.followers.get(node)?.requested(this.replica.log.last.sequence, all)
   }
@@ -389,9 +382,9 @@ export abstract class LogLeader {
     }
   }
 
-  /** Removes the ephemeral values whose owners are gone. A closing leader leaves that to its successor. */
+  /** Removes the ephemeral values whose owners are gone. */
   #removeOrphans(): void {
-    while (!this.replica.isSealed) {
+    for (;;) {
       const expired = this.replica.owners.takeOrphans(this.replica.now, REMOVED_PER_ENTRY)
       if (expired.length === 0) return
       this.appendOwn({ kind: 'expire', expired })
@@ -412,13 +405,12 @@ export abstract class LogLeader {
     operation: Operation,
     at = this.#expiries.wallTime(this.replica.now),
   ): void {
-    const { leaderTerm, log, table } = this.replica
+    const { leaderTerm, log } = this.replica
     const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
     const entry = { version, at, client, request, floor, operation }
     log.append(entry)
     this.entryAppended(entry)
-    // A store without members has applied it already.
-    if (table.lastApplied.sequence < version.sequence) this.#speculative.appended(entry)
+    this.#speculative.appended(entry)
   }
 
   protected entryAppended(_entry: LogEntry): void {}
@@ -453,10 +445,9 @@ export abstract class LogLeader {
     const { lag = 0 } = options
     const head: AppendHead = { term, commitIndex, allIndex, sentAt, ...this.facts }
     const followers = [...this.followers].sort(([, a], [, b]) => b.lastRequested - a.lastRequested)
-    if (this.#waitsForAll) this.awaitAllReplies()
-    else this.awaitReplies(this.#waiting)
+    if (this.#waitsForAll) this.awaitEveryCopy()
+    else this.awaitReplies()
     this.#waitsForAll = false
-    this.#waiting.clear()
 
     for (const [peer, follower] of followers) {
       const heartbeat = needsHeartbeat?.(follower) === true || this.heartbeatDue
@@ -474,19 +465,14 @@ export abstract class LogLeader {
   }
 
   /** Takes a snapshot for a follower that has diverged, or that needs entries which have been trimmed. */
-  protected snapshotFor(peer: string, { joinId, sentIndex }: FollowerProgress): Copy {
+  protected snapshotFor(peer: string, { sentIndex }: FollowerProgress): Copy {
     const snapshot = this.replica.table.snapshot()
-    const other = { peer, joinId, isForMerge: false, isEmpty: sentIndex === 0 }
+    const other = { peer, isEmpty: sentIndex === 0 }
     return { snapshot, comparison: LeaderComparison.start(this.replica, snapshot.id, other) }
   }
 
   compareReplyReceived(peer: string, { id, step }: CompareReply): void {
     const comparison = this.followers.get(peer)?.comparison
     if (comparison?.id === id) comparison.receive(step)
-  }
-
-  protected awaitAllReplies(): void {
-    const { last } = this.replica.log
-    for (const follower of this.followers.values()) if (follower.countsTowardQuorum) follower.awaitReply(last.sequence)
   }
 }

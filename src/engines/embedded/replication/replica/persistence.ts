@@ -15,7 +15,9 @@ export class Persistence {
    * A fault lasts until the disk has caught up again. Meanwhile, the replica still has its data, follows the log
    * and serves other nodes, but it does not vote or count as a copy, and no save is confirmed.
    */
-  disk: 'working' | DiskFault = 'working'
+  disk: 'working' | 'unused' | DiskFault = 'working'
+  /** Nothing may be written: see {@link stop}. */
+  isStopped = false
   readonly #durable: boolean
   readonly #meta: () => ReplicaMeta
   readonly #emit: (action: ReplicaAction) => void
@@ -35,11 +37,6 @@ export class Persistence {
 
   get isWorking(): boolean {
     return this.disk === 'working'
-  }
-
-  /** Whether anything has been handed to the disk since the replica started. */
-  get hasSaved(): boolean {
-    return this.#lastId > 0
   }
 
   /** The log up to this index was read from the disk. */
@@ -70,22 +67,48 @@ export class Persistence {
     while ((this.#callbacks[0]?.id ?? Number.POSITIVE_INFINITY) <= id) this.#callbacks.shift()?.run()
   }
 
+  /** Leaves the files as they are, and continues in memory. The disk is `unused` until {@link start} has caught it up. */
+  stop(): void {
+    if (!this.#durable) return
+    this.#dropSaves('unused')
+    this.isStopped = true
+  }
+
+  /** Ends a {@link stop}. Follow it with {@link renew} or {@link resume}. */
+  start(): void {
+    this.isStopped = false
+  }
+
+  /** Ends a {@link stop} for files that have just been read, and so need no catching up. */
+  continue(): void {
+    this.isStopped = false
+    this.disk = 'working'
+  }
+
   fail(fault: DiskFault): void {
-    this.disk = fault
+    if (!this.isStopped) this.#dropSaves(fault)
+  }
+
+  #dropSaves(disk: 'unused' | DiskFault): void {
+    this.disk = disk
     this.#rewriteId = undefined
     this.#saving.length = 0
     this.#callbacks.length = 0
   }
 
-  /** Saves the new log entries. Returns true if `savedIndex` advanced immediately because there is no disk. */
-  saveLog(last: number, after: (index: number) => readonly LogEntry[]): boolean {
+  /**
+   * Saves the new log entries. Returns true if `savedIndex` advanced immediately because there is no disk.
+   *
+   * @param commits whether this node is a quorum by itself
+   */
+  saveLog(last: number, after: (index: number) => readonly LogEntry[], commits = false): boolean {
     if (!this.#durable) {
       if (this.savedIndex === last) return false
       this.restored(last)
       return true
     }
     if (!this.#canSave || this.#emittedIndex === last) return false
-    this.#save(undefined, undefined, after(this.#emittedIndex), last)
+    this.#save(undefined, undefined, after(this.#emittedIndex), last, commits)
     return false
   }
 
@@ -108,13 +131,14 @@ export class Persistence {
 
   /** Rewrites the full state, so that no older file is needed. Clears a disk failure once the save completes. */
   renew(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
+    if (this.isStopped) return
     if (!this.isWorking) this.#rewriteId = this.#lastId + 1
     this.replaced(takeSnapshot, entries, last)
   }
 
   /** Like {@link renew}, but keeps the files. `entries` are all log entries after `savedIndex`. */
   resume(entries: readonly LogEntry[], last: number): void {
-    this.#rewriteId = this.#save(this.#meta(), undefined, entries, last)
+    if (!this.isStopped) this.#rewriteId = this.#save(this.#meta(), undefined, entries, last)
   }
 
   /** The log was truncated after this index. */
@@ -133,9 +157,10 @@ export class Persistence {
     state: Snapshot | undefined,
     entries: readonly LogEntry[],
     index: number,
+    commits = false,
   ): number {
     const id = ++this.#lastId
-    this.#emit({ kind: 'save', id, meta, state, entries })
+    this.#emit({ kind: 'save', id, meta, state, entries, ...(commits && { commits }) })
     this.#saving.push({ id, index })
     this.#emittedIndex = index
     return id

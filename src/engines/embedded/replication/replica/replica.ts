@@ -1,4 +1,6 @@
+import { isDeepStrictEqual } from 'node:util'
 import type { Durability } from '../../../../store/engine/engine.ts'
+import type { StoreError } from '../../../../store/engine/store-error.ts'
 import { ownerId, type StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import type {
@@ -13,15 +15,7 @@ import type {
 import type { Differences } from '../log/comparison.ts'
 import { explainOversizedWrite, ReadKeys } from '../log/eviction.ts'
 import { addsData, type Quota } from '../log/growth.ts'
-import {
-  type Increment,
-  Log,
-  type LogEntry,
-  type MergeOperation,
-  noTerm,
-  type Operation,
-  retentionBounds,
-} from '../log/log.ts'
+import { type Increment, Log, type LogEntry, noTerm, type Operation, retentionBounds } from '../log/log.ts'
 import {
   type DifferencesPart,
   type Hello,
@@ -30,8 +24,6 @@ import {
   type ReplicaMessage,
   type SnapshotPart,
 } from '../log/messages.ts'
-import { decodeHello, type PeerInfo } from '../log/rank.ts'
-import { isSizeKey } from '../log/side-size.ts'
 import type { Snapshot, TableState } from '../log/snapshot.ts'
 import { Table, type TableChange } from '../log/table.ts'
 import { AckScheduler } from './ack-scheduler.ts'
@@ -39,15 +31,14 @@ import { ClientRequests } from './client-requests.ts'
 import { invalidatedBy } from './compute-leases.ts'
 import { EphemeralOwners } from './ephemeral.ts'
 import type { IndexQuery, LogLeader } from './log-leader.ts'
-import { OutdatedTable } from './outdated-table.ts'
 import { type DiskFault, Persistence } from './persistence.ts'
-import { explainSetupConflict } from './setup.ts'
+import { explainLoaderConflict } from './setup.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { TickScheduler } from './tick-scheduler.ts'
 
 /**
- * One node's copy of the replicated log, and of the table built from it. This class contains the logic shared by stores
- * with members (`VoterReplica`) and without (`OpenReplica`). Leader-only logic is in {@link LogLeader}, and a
+ * One node's copy of the replicated log, and of the table built from it. This class handles requests, saves and
+ * snapshots, and `raft/` decides who leads and what is committed. Leader-only logic is in {@link LogLeader}, and a
  * snapshot belongs to {@link SnapshotReceiver} until it is complete.
  *
  * A replica is a deterministic state machine with no clock, disk or network, so that it can be tested in simulation.
@@ -59,11 +50,9 @@ import { TickScheduler } from './tick-scheduler.ts'
 export abstract class Replica {
   /**
    * The state machine. Invariant: `log.base <= table.lastApplied <= log.last`, and the log has that version at that index.
-   * With members, the table has exactly the entries up to {@link commitIndex}. Without members, it has the whole log.
+   * The table has exactly the entries up to {@link commitIndex}.
    */
   readonly table: Table
-  /** Invariant: while it has released the table's entries, the replica neither starts to lead nor sends a join. */
-  readonly outdated: OutdatedTable
   /** The owner ID of this node's ephemeral values. */
   readonly owner: number
   /** Pending side effects, in order. The engine drains this queue. */
@@ -85,17 +74,17 @@ export abstract class Replica {
    * only while {@link logGaps} stays the same.
    */
   readonly leasedKeys = new Map<string, { hasSeenDeletion: boolean }>()
-  /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. Never decreases. */
+  /** Counts the events that may have hidden a deletion from this node, which are snapshots. Never decreases. */
   logGaps = 0
   /**
    * The nodes that have sent a compatible hello, and have not disconnected or closed the store since. Other nodes'
    * messages are ignored, except for a hello.
    */
-  readonly peers = new Map<string, PeerInfo>()
+  readonly peers = new Map<string, Hello>()
   readonly owners: EphemeralOwners
   /**
    * The term in which this node follows or leads, or last did. Invariant: on a leader, the last log entry has this term.
-   * With members, it never decreases, and is never later than `Voter.currentTerm`.
+   * It is never later than `Voter.currentTerm`.
    */
   leaderTerm: RaftTerm = noTerm
   /**
@@ -103,14 +92,9 @@ export abstract class Replica {
    * node whenever {@link acceptsWrites} is true. It changes only in {@link setLeader}, so that no request misses a change.
    */
   leader: string | undefined
-  /** The last leader other than this node. */
-  lastLeader: string | undefined
   /**
-   * The highest index that a majority is known to have stored. Invariant: on a leader, `commitIndex <= log.last.sequence`.
-   *
-   * - With members, it equals `table.lastApplied.sequence`, and decreases only if a snapshot replaces a diverged history.
-   * - Without members, it refers to the selected leader's log, so it returns to 0 whenever this node joins or leaves a
-   *   leader, or starts to lead. On a follower that is catching up, it can be beyond the end of the log.
+   * The highest index that a quorum is known to have stored. It equals `table.lastApplied.sequence`, and decreases only if a
+   * snapshot replaces another history.
    */
   commitIndex = 0
   /**
@@ -122,15 +106,14 @@ export abstract class Replica {
   full: string | undefined
   /** Set by the engine. */
   quota: Quota = { bytes: Number.POSITIVE_INFINITY, reason: '' }
-  /**
-   * The store is closing, so it appends no requests as a leader. Their clients resend them to the next leader. Only a store
-   * without members is sealed, and it stays sealed even if it becomes the leader later.
-   */
-  isSealed = false
+  /** Why this copy no longer takes part in the store: it has writes that the other nodes' history lacks. */
+  split: string | undefined
   /** The node is still looking for its peers, so a loader or member that is not connected may well be running. */
   isSearching = false
-  /** Why this replica selects no leader: see `DataSources.bootstrapProblem`. Always undefined with members. */
-  bootstrapProblem: string | undefined
+  /** Why the store cannot be founded. Set by the engine. */
+  foundingProblem: string | undefined
+  /** Why the directory keeps this copy from leading. Calls that time out fail with it. Set by the engine. */
+  directoryProblem: Pick<StoreError, 'code' | 'message'> | undefined
   /** The previous value of {@link leader}, and why it changed. Undefined until a leader has been lost. */
   #lostLeader: LeaderChange['lost']
   /** The monotonic time of the current event, so it never decreases. */
@@ -148,7 +131,7 @@ export abstract class Replica {
   #diskFailure = ''
 
   constructor(options: ReplicaOptions) {
-    const { cache, client, durable, lease, limits, reader } = options
+    const { cache, client, durable, limits, reader } = options
     this.options = options
     this.ticks = new TickScheduler(options.heartbeat)
 
@@ -159,15 +142,13 @@ export abstract class Replica {
         this.logGaps++
         this.emit({ kind: 'replaced', changes })
       },
-      conflict: (conflict) => this.emit({ kind: 'conflict', conflict }),
     })
 
-    this.outdated = new OutdatedTable(this.table)
     this.persistence = new Persistence(durable, () => this.meta(), emit)
     this.requests = new ClientRequests(client, limits, emit)
     this.#readKeys = cache && new ReadKeys()
     this.owner = ownerId(client)
-    this.owners = new EphemeralOwners(this.owner, lease)
+    this.owners = new EphemeralOwners(this.owner, options)
   }
 
   /** The other nodes that have joined the store. */
@@ -202,7 +183,7 @@ export abstract class Replica {
   abstract get ready(): boolean
   /** A human-readable reason why the replica is not ready. Undefined if it only needs more time. */
   abstract get missing(): string | undefined
-  abstract get role(): 'loader' | 'follower' | 'recovering' | 'joining' | 'alone'
+  abstract get role(): 'loader' | 'follower' | 'recovering' | 'joining'
 
   /** Whether the state is being transferred from or to the leader, because the log cannot bridge the gap. */
   get isTransferringState(): boolean {
@@ -221,10 +202,8 @@ export abstract class Replica {
     return this.leading?.readIndexFor(node, query)
   }
 
-  /** This node has helped to elect no leader after this term. Undefined unless it counts toward a majority of members. */
-  get votingTerm(): RaftTerm | undefined {
-    return undefined
-  }
+  /** This node has helped to elect no leader after this term. Undefined unless it counts toward a quorum. */
+  abstract get votingTerm(): RaftTerm | undefined
 
   /** The table, or the snapshot that is arriving to replace it if that is already larger. */
   get largestTable(): { readonly size: number; readonly bytes: number } {
@@ -259,20 +238,20 @@ export abstract class Replica {
   }
 
   /** A disconnected node is known to have closed its store, or its process to have exited. */
-  peerExited(_peer: string, client: string): void {
+  peerExited(_peer: string, client: string, now: number): void {
+    this.now = now
     this.owners.exited(client)
   }
 
-  /**
-   * Called about four times per heartbeat, or once per heartbeat while {@link isQuiet}. `alone` means that this node is
-   * not discovering other nodes.
-   */
-  abstract tick(now: number, alone?: boolean): void
-  /** Makes the leader continue in a term whose number is higher than `above`. */
-  abstract startTerm(above: number): void
+  /** Whether the proof that a client has exited could still restore a quorum. */
+  abstract awaitsExitOf(client: string): boolean
+  /** Called about four times per heartbeat, or once per heartbeat while {@link isQuiet}. */
+  abstract tick(now: number): void
+  /** Makes the leader's next fencing tokens higher than `floor`. */
+  abstract raiseFence(floor: number): void
   protected abstract hello(wantsReply: boolean): Hello
   /** @param known the previous hello from the same incarnation, if any */
-  protected abstract helloReceived(peer: string, info: PeerInfo, known: PeerInfo | undefined): void
+  protected abstract helloReceived(peer: string, hello: Hello, known: Hello | undefined): void
   /** Handles the messages that {@link receive} does not. */
   protected abstract handle(peer: string, message: ReplicaMessage): void
   /** Lets a follower acknowledge appends at the end of a turn. */
@@ -284,7 +263,7 @@ export abstract class Replica {
   protected loaderRefusal(isAvailable: (name: string) => boolean): Refusal | undefined {
     const { loader } = this.options
     if (loader?.some(isAvailable) !== false) return undefined
-    const why = this.bootstrapProblem === undefined ? '' : `; ${this.bootstrapProblem}`
+    const why = this.foundingProblem === undefined ? '' : `; ${this.foundingProblem}`
     return { code: 'ERR_NO_LOADER', message: `no node that can be loader is connected: ${loader.join(', ')}${why}` }
   }
 
@@ -294,20 +273,16 @@ export abstract class Replica {
   }
 
   protected abstract meta(): ReplicaMeta
-  /** Called when this follower has persisted more of the leader's log. */
-  protected logStored(): void {}
   protected abstract afterDiskFailure(): void
   /** Called when the disk has caught up after a fault. */
   protected abstract afterDiskRecovery(): void
-  protected abstract snapshotInstalled(lastIncluded: Version, from: string): void
+  protected abstract snapshotInstalled(lastIncluded: Version): void
   /** Whether this replica already has everything that a snapshot includes. */
   protected abstract isStale(lastIncluded: Version): boolean
   /** The log entries to keep when a snapshot is installed. */
   protected abstract entriesToKeep(lastIncluded: Version): readonly LogEntry[]
   /** A stale snapshot was received. */
-  protected snapshotSkipped(_lastIncluded: Version): void {}
-  /** The leader's differences cannot be applied, because the table has changed since the comparison. */
-  protected differencesRejected(_leader: string): void {}
+  protected abstract snapshotSkipped(lastIncluded: Version): void
 
   /** Checks deadlines. Called for messages as well as ticks, because I/O callbacks can run before overdue timers. */
   protected abstract checkDeadlines(): void
@@ -326,9 +301,9 @@ export abstract class Replica {
 
     switch (message.kind) {
       case 'bye': {
-        const { client } = this.peers.get(peer) as PeerInfo
+        const { client } = this.peers.get(peer) as Hello
         this.peerDown(peer, now)
-        return this.peerExited(peer, client)
+        return this.peerExited(peer, client, now)
       }
       case 'refused':
       case 'lease-answer':
@@ -351,18 +326,17 @@ export abstract class Replica {
     }
   }
 
-  /** Whether a node with these options can join the store. */
-  protected isCompatible(_peer: string, setup: string): boolean {
-    return setup === this.hello(false).setup
-  }
+  /** Whether to replicate with a compatible node. If not, the replica has answered its hello as it sees fit. */
+  protected abstract admits(peer: string, hello: Hello): boolean
 
   #receiveHello(peer: string, hello: Hello): void {
-    const own = this.hello(false)
-    if (!this.isCompatible(peer, hello.setup)) {
+    if (!isDeepStrictEqual(hello.loader, this.options.loader)) {
       this.peerDown(peer, this.now)
-      this.emit({ kind: 'incompatible', peer, reason: explainSetupConflict(hello.setup, own.setup) })
+      this.emit({ kind: 'incompatible', peer, reason: explainLoaderConflict(hello.loader, this.options.loader) })
       return
     }
+
+    if (!this.admits(peer, hello)) return
 
     let known = this.peers.get(peer)
     if (known !== undefined && known.client !== hello.client) {
@@ -370,11 +344,10 @@ export abstract class Replica {
       this.peerDown(peer, this.now)
     }
 
-    if (hello.wantsReply) this.send(peer, own)
-    const info = decodeHello(hello)
-    this.peers.set(peer, info)
+    if (hello.wantsReply) this.send(peer, this.hello(false))
+    this.peers.set(peer, hello)
     this.owners.connected(peer, hello.client, this.now)
-    this.helloReceived(peer, info, known)
+    this.helloReceived(peer, hello, known)
   }
 
   /** Called when this save and all earlier saves are on disk. */
@@ -390,7 +363,6 @@ export abstract class Replica {
   #logSaved(): void {
     if (this.leading !== undefined) return this.leading.advanceCommit()
     this.replies.stored()
-    this.logStored()
   }
 
   /**
@@ -409,7 +381,8 @@ export abstract class Replica {
 
   /** The rejection for writes while the disk has failed. Undefined if the disk works. */
   get diskRefusal(): Refusal | undefined {
-    if (this.persistence.isWorking) return undefined
+    const { disk } = this.persistence
+    if (disk === 'working' || disk === 'unused') return undefined
     return { code: 'ERR_STORE_DISK', message: `${this.options.self} cannot write to its disk: ${this.#diskFailure}` }
   }
 
@@ -460,7 +433,7 @@ export abstract class Replica {
     this.receiver.advance()
 
     const after = (index: number): readonly LogEntry[] => this.log.after(index, Number.POSITIVE_INFINITY)
-    if (this.persistence.saveLog(this.log.last.sequence, after)) this.#logSaved()
+    if (this.persistence.saveLog(this.log.last.sequence, after, this.commitsAlone)) this.#logSaved()
     if (this.leading === undefined) this.replyToLeader()
     else this.leading.replicate()
     this.#trimLog()
@@ -470,6 +443,9 @@ export abstract class Replica {
     // Settled requests have made room in the window.
     if (!this.acceptsWrites) this.#sendRequests()
   }
+
+  /** Whether this node leads, and is a quorum by itself. */
+  protected abstract get commitsAlone(): boolean
 
   /** Leaves the store. The replica cannot be used afterwards. */
   close(): void {
@@ -509,7 +485,7 @@ export abstract class Replica {
 
     const { leader } = this
     if (leader === undefined || !this.peers.has(leader)) {
-      const refusal = this.isSearching ? undefined : this.refusal()
+      const refusal = this.isSearching && this.split === undefined ? undefined : this.refusal()
       if (refusal !== undefined) this.requests.refuseAll(refusal)
       return
     }
@@ -525,7 +501,6 @@ export abstract class Replica {
     const changed = this.leader !== name
     if (changed && this.leader !== undefined) this.#lostLeader = { name: this.leader, reason }
     this.leader = name
-    if (name !== undefined && name !== this.options.self) this.lastLeader = name
     this.requests.leaderChanged()
     if (changed) this.emit({ kind: 'leader', name, lost: this.#lostLeader })
   }
@@ -538,11 +513,6 @@ export abstract class Replica {
     for (let next = this.table.lastApplied.sequence + 1; next <= index; next++) {
       const entry = this.log.entry(next)
       if (entry === undefined) return
-      if (entry.operation.kind === 'merge') {
-        // A size record merges nothing, and every new leader writes one.
-        if (!isSizeKey(entry.operation.writes[0]?.key ?? '')) this.logGaps++
-        this.beforeMerge(entry.operation)
-      }
       const outcome = this.table.apply(entry)
       if (outcome !== undefined && entry.client === this.options.client) {
         this.requests.decided(entry.request, outcome, next, entry)
@@ -552,12 +522,6 @@ export abstract class Replica {
       this.leading?.applied(entry)
     }
   }
-
-  /** Called before a part of a merge is applied. */
-  protected beforeMerge(_operation: MergeOperation): void {}
-
-  /** Called before the leader's snapshot replaces the table. */
-  protected beforeSnapshot(): void {}
 
   protected tableChanged(change: TableChange): void {
     this.leading?.tableChanged(change)
@@ -588,50 +552,42 @@ export abstract class Replica {
       this.leading?.followers ?? {}
     const maxIndex = Math.min(lastApplied.sequence, saved, pinnedIndex)
     this.log.trim(maxIndex, bounds)
-    this.log.trim(Math.min(maxIndex, sentIndex, this.persistence.savedIndex), retentionBounds(this.table, bounds))
+    // A disk that has failed catches up from the log if it can.
+    const needed = this.persistence.isStopped ? maxIndex : this.persistence.savedIndex
+    this.log.trim(Math.min(maxIndex, sentIndex, needed), retentionBounds(this.table, bounds))
   }
 
   /** Returns the highest log index that has the given durability. */
   #durableIndex(durability: Durability): number {
-    if (durability === 'all') return this.allIndex
-    // Without a working disk, this node's copy does not count, even as a local one.
-    return durability === 'local' && this.persistence.isWorking ? this.table.lastApplied.sequence : this.commitIndex
+    return durability === 'all' ? this.allIndex : this.commitIndex
   }
 
   /** This node may have applied entries of another history, in which the same versions have other values. */
-  protected get hasDiverged(): boolean {
-    return false
-  }
+  protected abstract get hasDiverged(): boolean
 
   /** Adds a part of the leader's snapshot, and installs the snapshot when it is complete. */
   protected receivePart(peer: string, part: SnapshotPart | DifferencesPart): void {
-    if (part.index === 0) {
-      this.table.source = peer
-      if (part.kind === 'snapshot' && !this.persistence.hasSaved) this.outdated.copyStarted()
-    }
-
     const state = this.receiver.partReceived(peer, part)
     if (state === undefined) return
 
     const unshared = this.receiver.takeDifferences()
     if (this.isStale(state.lastIncluded)) return this.snapshotSkipped(state.lastIncluded)
-    if (part.kind === 'differences' && unshared === undefined) return this.differencesRejected(peer)
-    this.#install(state, unshared, peer)
+    // The table has changed since the comparison. The leader finds out when its next append is rejected.
+    if (part.kind === 'differences' && unshared === undefined) return
+    this.install(state, unshared, peer)
   }
 
   /** @param unshared this node's differences, if `state` has only the leader's */
-  #install(state: TableState, unshared: Differences | undefined, from: string): void {
+  protected install(state: TableState, unshared: Differences | undefined, from: string): void {
     this.table.source = from
     const { lastIncluded } = state
     const entries = this.entriesToKeep(lastIncluded)
-    this.beforeSnapshot()
     if (unshared === undefined) this.table.install(state, this.hasDiverged)
     else this.table.patch(state, unshared)
-    this.outdated.copyInstalled()
     this.log.reset(lastIncluded)
     for (const entry of entries) this.log.append(entry)
     this.persistence.replaced(() => this.table.snapshot(), entries, this.log.last.sequence)
     this.requests.tableReplaced(lastIncluded, (request) => this.table.outcome(this.options.client, request))
-    this.snapshotInstalled(lastIncluded, from)
+    this.snapshotInstalled(lastIncluded)
   }
 }

@@ -4,8 +4,7 @@ import { IncomingSnapshot, type TableState } from '../log/snapshot.ts'
 
 /**
  * A follower's side of a state transfer. It owns what exists only during the transfer: the comparison with
- * the leader's table, and the parts of the snapshot that have arrived. A comparison can also precede a merge, in which
- * case the upload takes its result.
+ * the leader's table, and the parts of the snapshot that have arrived.
  *
  * Invariants:
  *
@@ -25,13 +24,13 @@ export class SnapshotReceiver {
   }
 
   /** The progress of the current comparison. */
-  get comparison(): Pick<FollowerComparison, 'busy' | 'isForMerge'> | undefined {
+  get comparison(): Pick<FollowerComparison, 'busy'> | undefined {
     return this.#comparison
   }
 
   /** Whether a snapshot is arriving, or the leader is comparing tables in order to send one. */
   get isReceiving(): boolean {
-    return this.#incoming !== undefined || this.#comparison?.isForMerge === false
+    return this.#incoming !== undefined || this.#comparison !== undefined
   }
 
   /** The entries that have arrived so far. */

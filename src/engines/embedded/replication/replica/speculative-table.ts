@@ -11,7 +11,7 @@ interface UnappliedWrite extends Pick<LogEntry, 'version' | 'at'> {
 /**
  * The leader's table as it will be once the whole log is applied. This lets the leader evaluate a request without
  * waiting for earlier writes to commit: an increment adds to the latest value in the log, and a fenced write is
- * appended only if the lock is still held at that point. Without members, the whole log is always applied.
+ * appended only if the lock is still held at that point.
  */
 export class SpeculativeTable {
   readonly #table: Table

@@ -2,15 +2,11 @@ import { expect, it } from 'vitest'
 import { VersionVector } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
-import { OPTIONS } from '../driver.ts'
 
 const SESSIONS = 10_000
 
 it('only the latest 10,000 client sessions are kept', () => {
-  const table = new Table(
-    { read: () => ({ value: 1, shared: true }) },
-    { change: () => {}, replaced: () => {}, conflict: () => {} },
-  )
+  const table = new Table({ read: () => 1 }, { change: () => {}, replaced: () => {} })
   let sequence = 0
   const write = { key: 'k', bytes: new Uint8Array(), ttl: undefined, stale: 0, expected: undefined }
   const put = (client: string) => {
@@ -43,23 +39,4 @@ it('a full version vector drops its oldest term, whatever the order in which it 
     true,
     true,
   ])
-})
-
-it('a session keeps the outcomes of only its latest 256 resent requests below its floor', () => {
-  const table = Table.detached(OPTIONS.reader, undefined)
-  const apply = (request: number, floor: number) =>
-    table.apply({
-      version: new Version(1, 'a', request),
-      at: 0,
-      client: 'c',
-      request,
-      floor,
-      operation: { kind: 'none' },
-    })
-  for (let request = 1; request <= 300; request++) apply(request, 1)
-  const remembered = () => table.sessions()[0]?.outcomes.map(([request]) => request)
-  expect(remembered()).toHaveLength(300)
-
-  apply(301, 301)
-  expect(remembered()).toEqual(Array.from({ length: 257 }, (_, i) => 45 + i))
 })

@@ -6,21 +6,21 @@ import {
   FollowerComparison,
   LeaderComparison,
 } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
-import type { LogEntry, Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { CompareStep } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import type { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { OPTIONS } from '../driver.ts'
-import { at, entries, put, term } from '../peer-messages.ts'
+import { at, put, term } from '../peer-messages.ts'
 
-const PEER = { peer: 'b', joinId: 0, isForMerge: false, isEmpty: false }
+const PEER = { peer: 'b', isEmpty: false }
 
-/** A node whose table has the keys `k1` to `k5`, which this client has written. */
-function createNode(client = 'c') {
+/** A node whose table has the keys `k1` to `k5`. */
+function createNode() {
   const table = Table.detached(OPTIONS.reader, undefined)
   const apply = (operation: Operation) => {
     const request = table.lastApplied.sequence + 1
-    table.apply({ version: at(`1a:${request}`), at: 0, client, request, floor: request, operation })
+    table.apply({ version: at(`1a:${request}`), at: 0, client: 'c', request, floor: request, operation })
   }
   for (let key = 1; key <= 5; key++) apply(put(`k${key}`))
 
@@ -35,9 +35,8 @@ function createNode(client = 'c') {
 
 const keysOf = (result: LeaderComparison['result']) => [...(result as Differences).keys()].sort()
 
-function start(a = createNode(), b = createNode(), hasDiverged = false, isForMerge = false) {
-  const other = { ...PEER, isForMerge }
-  const leader = LeaderComparison.start(a.context, 1, other) as LeaderComparison
+function start(a = createNode(), b = createNode(), hasDiverged = false) {
+  const leader = LeaderComparison.start(a.context, 1, PEER) as LeaderComparison
   const first = a.steps.shift() as Extract<CompareStep, { kind: 'start' }>
   const follower = new FollowerComparison(b.context, 'a', 1, first, hasDiverged)
   /** @param tamper changes each step on its way */
@@ -60,18 +59,12 @@ it("a follower's result is void once its table has changed", () => {
   expect(follower.differences).toBeUndefined()
 })
 
-it.each([
-  ['knows that it has diverged', 'c', true],
-  ['has sessions that the leader lacks', 'stranger', false],
-])(
-  'equal versions prove nothing if the follower %s, so both sides fall back to a full transfer',
-  (_name, client, hasDiverged) => {
-    const { a, leader, follower, run } = start(createNode(), createNode(client), hasDiverged)
-    run()
-    expect([leader.result, follower.isVoid]).toEqual(['unrelated', true])
-    expect(a.actions).toMatchObject([{ kind: 'full-transfer', reason: 'unrelated' }])
-  },
-)
+it('equal versions prove nothing if the follower has diverged, so both sides fall back to a full transfer', () => {
+  const { a, leader, follower, run } = start(createNode(), createNode(), true)
+  run()
+  expect([leader.result, follower.isVoid]).toEqual(['unrelated', true])
+  expect(a.actions).toMatchObject([{ kind: 'full-transfer', reason: 'unrelated' }])
+})
 
 it('a step that is out of order ends the comparison, rather than leaving both sides waiting', () => {
   const { b, leader, follower, run } = start()
@@ -111,7 +104,7 @@ it('a follower whose table has become empty asks for a full transfer', () => {
 
 it('each side learns what the other lacks, over several turns, and the result is final', () => {
   const [a, b] = [createNode(), createNode()]
-  for (const { context } of [a, b]) Object.assign(context.options, { mergeBatchSize: 2 })
+  for (const { context } of [a, b]) Object.assign(context.options, { comparedPerTurn: 2 })
   for (const operation of [put('k1'), put('k2', { bytes: undefined }), put('new')]) a.apply(operation)
   const { leader, follower, run } = start(a, b)
   run()
@@ -129,7 +122,7 @@ it('each side learns what the other lacks, over several turns, and the result is
 
 it('a side is busy while it has entries to scan, but not while it waits for the other side', () => {
   const a = createNode()
-  Object.assign(a.context.options, { mergeBatchSize: 2 })
+  Object.assign(a.context.options, { comparedPerTurn: 2 })
   const { b, leader } = start(a)
   expect(leader.busy).toBe(false)
   leader.receive(b.steps[0] as CompareStep)
@@ -150,26 +143,18 @@ it('a sketch that was too small is requested again, larger', () => {
   expect([keysOf(leader.result).length, keysOf(follower.differences).length]).toEqual([200, 200])
 })
 
-it('large differences are sent as a whole table, unless they are for a merge', () => {
-  const large = put('large', { bytes: new Uint8Array(2 ** 20) })
-  const results = [false, true].flatMap((isForMerge) =>
-    [false, true].map((wasDeleted) => {
-      const [a, b] = [createNode(), createNode()]
-      a.apply(large)
-      if (wasDeleted) for (const operation of [large, put('large', { bytes: undefined })]) b.apply(operation)
-      const { leader, run } = start(a, b, false, isForMerge)
-      run()
-      return leader.result === 'different' ? 'full' : keysOf(leader.result).join()
-    }),
-  )
-  expect(results).toEqual(['full', 'full', 'large', 'large'])
-})
-
-it('a merge expects sessions that the leader lacks', () => {
-  const { leader, run } = start(createNode(), createNode('stranger'), false, true)
-  run()
-  expect(leader.result).toEqual(new Map())
-})
+it.each([false, true])(
+  'large differences are sent as a whole table (the follower has deleted the value: %s)',
+  (wasDeleted) => {
+    const large = put('large', { bytes: new Uint8Array(2 ** 20) })
+    const [a, b] = [createNode(), createNode()]
+    a.apply(large)
+    if (wasDeleted) for (const operation of [large, put('large', { bytes: undefined })]) b.apply(operation)
+    const { leader, run } = start(a, b)
+    run()
+    expect(leader.result).toBe('different')
+  },
+)
 
 it.each<[string, CompareStep, string]>([
   ['a count that is far off', { kind: 'counted', seen: 200_000, unseen: 0 }, 'different'],
@@ -224,11 +209,3 @@ it.each([
     expect([leader.result, ...kinds.slice(-2)]).toEqual(['different', lastStep, 'abandon'])
   },
 )
-
-it('one unknown session is enough to show another history', () => {
-  const b = createNode()
-  b.context.table.apply({ ...(entries('1a:6')[0] as LogEntry), client: 'stranger' })
-  const { leader, run } = start(createNode(), b)
-  run()
-  expect(leader.result).toBe('unrelated')
-})

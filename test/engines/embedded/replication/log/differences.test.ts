@@ -4,9 +4,6 @@ import { packMessage } from '../../../../../src/engines/embedded/pack-message.ts
 import { FollowerComparison } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import type { Write } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { CompareStep, ReplicaMessage } from '../../../../../src/engines/embedded/replication/log/messages.ts'
-import { encode } from '../../../../../src/erlang/term/index.ts'
-import { storagePrefix } from '../../../../../src/store/engine/actor-keys.ts'
-import type { SimulationOptions } from '../../simulation/simulated-process.ts'
 import { Scene } from '../scene.ts'
 
 const KEYS = 300
@@ -14,7 +11,7 @@ const VALUE_BYTES = 1000
 const names = ['a', 'b', 'c']
 const value = Buffer.alloc(VALUE_BYTES)
 
-type Setup = Partial<SimulationOptions> & { readonly members?: string[]; readonly others?: string[] }
+type Setup = ConstructorParameters<typeof Scene>[0]
 
 function write(scene: Scene, name: string, key: string, fields: Partial<Write> = {}): void {
   const writes = [{ key, bytes: value, ttl: undefined, stale: 0, expected: undefined, ...fields }]
@@ -84,7 +81,7 @@ describe.each<[string, Setup]>([
 
     rejoin(scene, () => scene.simulation.start('c'))
 
-    expect(scene.fullTransfers).toMatchObject([{ peer: 'c', isForMerge: false, reason: 'empty' }])
+    expect(scene.fullTransfers).toMatchObject([{ peer: 'c', reason: 'empty' }])
   })
 
   it.each<[string, string, (step: CompareStep) => CompareStep]>([
@@ -131,24 +128,6 @@ it.each<[string, Setup]>([
   expect(scene.fullTransfers).toEqual([])
 })
 
-it('a merge uploads only the differences, although both sides have deleted as many keys', () => {
-  const scene = filled({ others: names, loader: names })
-  isolate(scene, 'c')
-  scene.run(1000)
-  for (let i = 100; i < 160; i++) {
-    write(scene, 'a', `k${i}`, { bytes: undefined })
-    write(scene, 'c', `k${i + 100}`, { bytes: undefined })
-  }
-  scene.run(8000)
-
-  rejoin(scene)
-
-  const uploaded = scene.sentMessages.flatMap((message) => (message.kind === 'merge-part' ? message.entries : []))
-  expect(uploaded.filter(({ key }) => key !== '\0replaced')).toHaveLength(60)
-  expect(scene.loader().replica.table.size).toBe(KEYS - 125)
-  expect(scene.fullTransfers).toEqual([])
-})
-
 it('a node receives everything if more than a quarter of the data differs', () => {
   const scene = filled({ members: names })
   isolate(scene, 'c')
@@ -160,23 +139,20 @@ it('a node receives everything if more than a quarter of the data differs', () =
   expect(reasons(scene)).toEqual(['different'])
 })
 
-it('a node keeps no value from before all members lost their data, even if its version is issued again', () => {
-  const scene = new Scene({ members: ['a'], others: ['c'], compares: true, latency: 2, logEntries: 5 })
-  scene.put('a', 'k', 'before')
-  scene.run(1000)
-  const { version } = scene.process('c').replica.table.read('k') ?? expect.unreachable()
-
-  scene.simulation.kill(scene.process('a'))
-  scene.simulation.links.block('a', 'c')
-  scene.simulation.start('a')
+it('a cache that yields keeps no value of its own history, although its table is as large', () => {
+  const cache = { maxEntries: 1000, maxBytes: Number.POSITIVE_INFINITY, isExempt: () => false }
+  const scene = filled({ others: names, loader: undefined, cache, absent: ['b', 'c'] })
+  isolate(scene, 'c')
+  scene.simulation.founding.reset()
+  scene.simulation.start('c')
   scene.run(5000)
-  scene.put('a', 'k', 'after')
-  for (let i = 0; i < 10; i++) scene.put('a', `k${i}`)
-  scene.run(1000)
+  for (let i = 0; i < KEYS; i++) write(scene, 'c', `k${i}`, { bytes: Buffer.alloc(VALUE_BYTES, 1) })
+  scene.run(2000)
+
   rejoin(scene)
 
-  expect(scene.process('c').replica.table.read('k')).toMatchObject({ version, value: 'after' })
-  expect(reasons(scene)).toEqual(['unrelated'])
+  expect([scene.yields, reasons(scene)]).toEqual([['c'], ['unrelated']])
+  expect(scene.process('c').replica.table.read('k9')?.bytes[0]).toBe(0)
 })
 
 it('a comparison that takes longer than the lease is not restarted', { tags: ['long'] }, () => {
@@ -195,7 +171,7 @@ it('a comparison that takes longer than the lease is not restarted', { tags: ['l
   scene.run(100_000)
 
   const steps = scene.sentMessages.flatMap((message) => (message.kind === 'compare' ? message.step.kind : []))
-  expect(steps.filter((kind) => kind === 'start')).toHaveLength(2)
+  expect(steps.filter((kind) => kind === 'start')).toHaveLength(1)
   expect(steps.filter((kind) => kind === 'alive').length).toBeGreaterThan(20)
   expect(scene.process('c').replica.ready).toBe(true)
 })
@@ -215,29 +191,10 @@ it("a member that restarts from its directory within the leader's term is not re
   expect(replica.table.size).toBe(KEYS - 5)
 })
 
-it('a node that restarts from its directory keeps a large table while the differences arrive', () => {
-  const scene = filled({ others: names, durable: true })
-  const { simulation } = scene
-  write(scene, 'a', 'large', { bytes: Buffer.alloc(9 * 2 ** 20) })
-  scene.run(1000)
-  simulation.handle(scene.process('c'), (now) => scene.process('c').replica.saveSnapshot(now))
-  scene.run(500)
-  simulation.kill(scene.process('c'))
-  change(scene)
-
-  rejoin(scene, () => {
-    // Only a table that can be read again is ever released.
-    simulation.start('c').replica.outdated.reload = () => {}
-  })
-
-  expect(scene.process('c').replica.table.size).toBe(KEYS - 4)
-  expect(scene.fullTransfers).toEqual([])
-})
-
 it("a comparison is void once the follower's table has changed", () => {
   const scene = filled({ members: names })
   const { replica } = scene.process('c')
-  const start = { kind: 'start', vector: replica.table.vector.copy(), seed: 1, isForMerge: false } as const
+  const start = { kind: 'start', vector: replica.table.vector.copy(), seed: 1 } as const
   const comparison = new FollowerComparison(replica, 'a', 1, start, false)
   expect(comparison.isVoid).toBe(false)
 
@@ -261,28 +218,5 @@ it('a snapshot that is open while differences are applied keeps its entries', ()
   while (!snapshot.done) entries.push(...snapshot.next(KEYS, Number.POSITIVE_INFINITY))
   const label = ({ key, version }: (typeof before)[number]): string => `${key} ${version}`
   expect(entries.map(label).sort()).toEqual(before.map(label).sort())
-  expect(scene.fullTransfers).toEqual([])
-})
-
-it("a merge does not take an actor's shared storage for deleted", () => {
-  const key = 'actor:Room:a'
-  const record = (state: string[], storageId: string | null, createdAt = 1): Uint8Array =>
-    encode([storageId ? 2 : 1, null, null, state, [], 0, storageId, [createdAt, 0]])
-  const scene = filled({ others: names, loader: names })
-  write(scene, 'a', key, { bytes: record(['old'], 'A') })
-  write(scene, 'a', `${storagePrefix('A')}key`)
-  scene.run(1000)
-  isolate(scene, 'c')
-  scene.run(8000)
-  const changed = record(['changed'], 'A')
-  write(scene, 'a', key, { bytes: changed })
-  write(scene, 'c', key, { bytes: record(['newer'], null, 9) })
-  scene.run(1000)
-
-  rejoin(scene)
-
-  const { table } = scene.loader().replica
-  expect(Buffer.from(table.read(key)?.bytes ?? [])).toEqual(Buffer.from(changed))
-  expect(table.read('actor-trash:A')).toBeUndefined()
   expect(scene.fullTransfers).toEqual([])
 })

@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { Stage } from '../../stage.ts'
 import { listKeys, Scene } from '../scene.ts'
 
+const WAIT = { timeout: 10_000 }
 const names = ['a', 'b', 'c']
 const NO_LIMIT = { maxEntries: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY, isExempt: () => false }
 
@@ -61,7 +62,8 @@ describe('a single-node store with limits', () => {
     await store.lock('invoice', () => store.put('c', 1))
     expect([...store.keys()]).toEqual(['a', 'c'])
     await store.namespace('other').put('d', 1)
-    expect([...store.keys()]).toEqual(['c'])
+    // An eviction is an entry of its own, which follows the write.
+    await expect.poll(() => [...store.keys()], WAIT).toEqual(['c'])
     expect(gone).toEqual([
       ['b', true],
       ['a', true],
@@ -74,7 +76,7 @@ describe('a single-node store with limits', () => {
     const store = (await stage.node('a')).store({ maxEntries: 100 })
     await store.putMany(Array.from({ length: 2500 }, (_, i) => [`k${i}`, i]))
     await store.put('last', 1)
-    expect([...store.keys()].slice(0, 2)).toEqual(['k2401', 'k2402'])
+    await expect.poll(() => [...store.keys()].slice(0, 2), WAIT).toEqual(['k2401', 'k2402'])
     expect(store.status).toMatchObject({ size: 100 })
   })
 

@@ -11,7 +11,7 @@ import { Scene } from '../scene.ts'
 
 /** More than a leader indexes, or removes, in one turn. */
 const KEYS = 25_000
-const reader: ValueReader = { read: () => ({ value: 1, shared: true }) }
+const reader: ValueReader = { read: () => 1 }
 const version = new Version(1, 'a', 1)
 
 function stored(key: string, expiresAt?: number, value = 'v'): StoredEntry {

@@ -14,24 +14,6 @@ import { randomRuns } from '../../../../support/random-runs.ts'
 const at = (sequence: number, loader = 'a') => new Version(1, loader, sequence)
 const entry = (version: Version) => ({ version, operation: { kind: 'none' } }) as LogEntry
 
-it.each([
-  { name: 'continue it', previous: at(4), next: [at(5)], missing: [5] },
-  { name: 'overlap its end', previous: at(2), next: [at(3), at(4), at(5), at(6)], missing: [5, 6] },
-  { name: 'start before its base', previous: at(0), next: [at(1), at(2), at(3), at(4), at(5)], missing: [5] },
-  { name: 'it already has', previous: at(2), next: [at(3)], missing: [] },
-  { name: 'are a repeated heartbeat', previous: at(3), next: [], missing: [] },
-  { name: 'leave a gap', previous: at(5), next: [at(6)], missing: undefined },
-  { name: 'differ at its end', previous: at(3), next: [at(4, 'b'), at(5, 'b')], missing: undefined },
-  { name: 'differ before its end', previous: at(2), next: [at(3, 'b')], missing: undefined },
-  { name: 'end before its base', previous: at(0), next: [at(1)], missing: undefined },
-])('a log is offered entries that $name', ({ previous, next, missing }) => {
-  const log = new Log()
-  log.reset(at(2))
-  for (const version of [at(3), at(4)]) log.append(entry(version))
-
-  expect(log.skipRepeated(previous, next.map(entry))?.map(({ version }) => version.sequence)).toEqual(missing)
-})
-
 it('a log returns the entries that have replaced truncated ones', () => {
   const log = new Log()
   const versions = () => log.after(0, Number.POSITIVE_INFINITY).map(({ version }) => version)

@@ -110,14 +110,6 @@ describe('an applied entry', () => {
     expect(bytesAt(1)?.length).toBe(5000)
   })
 
-  it('of a merge does not keep its message in memory', () => {
-    const { apply, share, bytesAt } = setUp()
-    const writes = [{ key: 'k', bytes: slice(1), staleAt: undefined, expiresAt: undefined, origin: at('1b:1') }]
-    apply({ kind: 'merge', writes, discarded: [], vector: [], sessions: [] })
-    share()
-    expect(bytesAt(1)?.buffer.byteLength).toBe(5000)
-  })
-
   it.each<[string, (log: Log) => void]>([
     ['a truncation', (log) => log.truncate(0)],
     ['a snapshot', (log) => log.reset(at('1a:0'))],

@@ -29,55 +29,27 @@ it('a request at the floor can still take effect, and one below it cannot', () =
   expect([1, 2, 3, 4].map((request) => table.isOver('c', request))).toEqual([true, false, true, false])
 })
 
-it('a request that the other side of a merge has applied is not applied again', () => {
+it('a request that a merge in a log from 1.x has brought is not applied again', () => {
   const { table, apply, mergeSession } = createTable()
   mergeSession('3a:1', applied(1, '2b:7'))
   expect([apply('3a:2', 1, 1)?.version, table.read('k')]).toEqual([at('2b:7'), undefined])
 })
 
-it.each([
-  ['1b:7', '1b:7'],
-  ['3b:7', '2a:1'],
-])('if both sides applied a request, the lower version identifies it (2a:1 and %s)', (theirs, kept) => {
-  const { table, apply, mergeSession } = createTable()
-  apply('2a:1', 1, 1)
-  mergeSession('4a:2', applied(1, theirs))
-  expect(table.outcome('c', 1)?.version).toEqual(at(kept))
-})
-
-it('below its floor, a session remembers only the requests that opened a term, which may have been resent', () => {
+it('a session forgets the outcomes below its floor, and survives a snapshot', () => {
   const { table, apply } = createTable()
-  apply('1a:1', 1, 1)
-  apply('1a:2', 2, 2)
-  apply('2b:3', 3, 3)
-  apply('2b:4', 4, 4)
-  const outcomes = table.sessions()[0]?.outcomes.map(([request, { version }]) => [request, version])
-  expect(outcomes).toEqual([
-    [1, NO_VERSION],
-    [3, NO_VERSION],
-    [4, at('2b:4')],
-  ])
+  for (const request of [1, 2, 3]) apply(`1a:${request}`, request, Math.min(request, 2))
+  expect(table.sessions()[0]?.outcomes.map(([request]) => request)).toEqual([2, 3])
   expect(Table.detached(OPTIONS.reader, table.state()).sessions()).toEqual(table.sessions())
 })
 
-it('a request that one leader applied and another refused is remembered as applied', () => {
-  const { table, apply, mergeSession } = createTable()
-  apply('1a:1', 1, 1)
-  const refusal = { version: at('2b:7'), changed: [], refused: { key: 'k', current: undefined } }
-  mergeSession('3a:2', { client: 'c', floor: 1, outcomes: [[1, refusal]] })
-  apply('3a:3', 2, 2)
-  expect(table.sessions()[0]?.outcomes[0]).toMatchObject([1, { refused: undefined }])
-})
-
-it('an outcome names the latest value that its batch replaced', () => {
-  const { apply } = createTable()
-  const batch = ['x', 'y', 'z'].map((key) => ({ key, bytes: undefined, ttl: undefined, stale: 0, expected: undefined }))
-  apply('1a:1', 1, 1, put('y'))
-  apply('1a:2', 2, 1, put('x'))
-  expect(apply('1a:3', 3, 1, { kind: 'write', writes: batch })).toMatchObject({
-    replaced: at('1a:2'),
-    changed: [true, true, false],
+it('the outcomes that 1.x kept without a version are dropped', () => {
+  const { table, mergeSession } = createTable()
+  mergeSession('1a:1', {
+    client: 'c',
+    floor: 2,
+    outcomes: [[1, { version: NO_VERSION, changed: [], refused: undefined }]],
   })
+  expect([table.outcome('c', 1), table.isOver('c', 1)]).toEqual([undefined, true])
 })
 
 it.each(['install', 'patch'] as const)(

@@ -8,15 +8,14 @@ import { Version } from '../../../../../src/store/engine/version.ts'
 import { put, snapshot } from '../peer-messages.ts'
 import '../../../../support/seed.ts'
 
-const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
+const reader = { read: (bytes: Uint8Array) => Buffer.from(bytes).toString() }
 
 class Subject {
   readonly told: TableChange[] = []
-  readonly queue = new ChangeQueue({ change: (change) => this.told.push(change), conflict: () => {} })
+  readonly queue = new ChangeQueue((change) => this.told.push(change))
   readonly table = new Table(reader, {
     change: (change) => this.queue.add({ kind: 'change', change }),
     replaced: (changes) => this.queue.add({ kind: 'replaced', changes } satisfies TableEvent),
-    conflict: () => {},
   })
   #sequence = 0
 

@@ -1,22 +1,16 @@
 import { expect, it, vi } from 'vitest'
-import { NO_VERSION, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import {
-  Table,
-  type TableChange,
-  type TableConflict,
-} from '../../../../../src/engines/embedded/replication/log/table.ts'
+import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Table, type TableChange } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { OPTIONS } from '../driver.ts'
 import { at, put } from '../peer-messages.ts'
 
 function setUp() {
   const changes: TableChange[] = []
-  const conflicts: TableConflict[] = []
   /** The keys that each replacement of the table has reported. Undefined marks a point to yield to the event loop. */
   const replaced: (string | undefined)[][] = []
   const table = new Table(OPTIONS.reader, {
     change: (change) => changes.push(change),
     replaced: (all) => replaced.push(Array.from({ [Symbol.iterator]: () => all }, (change) => change?.key)),
-    conflict: (conflict) => conflicts.push(conflict),
   })
   const apply = (operation: Operation) =>
     table.apply({
@@ -27,7 +21,7 @@ function setUp() {
       floor: 0,
       operation,
     })
-  return { table, apply, changes, conflicts, replaced }
+  return { table, apply, changes, replaced }
 }
 
 const MERGE = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] } as const
@@ -41,21 +35,6 @@ it('a put and a deletion are changes, unless the deleted key is missing', () => 
     [false],
   ])
   expect(changes.map(({ cause }) => cause)).toEqual(['put', 'delete'])
-})
-
-it('a merge reports each discarded value or deletion, with the value that was kept', () => {
-  const { table, apply, conflicts } = setUp()
-  apply(put('k'))
-  const lost = { key: 'k', version: at('1b:7') }
-  apply({
-    ...MERGE,
-    discarded: [
-      { ...lost, bytes: Buffer.of(1) },
-      { ...lost, bytes: undefined },
-    ],
-  })
-  expect(conflicts.map(({ discarded }) => discarded?.version)).toEqual([lost.version, undefined])
-  for (const { kept } of conflicts) expect(kept).toBe(table.read('k'))
 })
 
 it('a snapshot and its differences report only the keys that have changed, whereas an announcement has all', () => {
@@ -100,23 +79,6 @@ it('an overwritten key still counts as recently read', () => {
   expect(table.read('k')?.value).toBe(1)
   apply(put('k'))
   expect(table.read('k')?.forgetValue(0)).toBe(false)
-})
-
-it.each([
-  ['refused here and applied there', [true, false], false],
-  ['applied here and refused there', [false, true], false],
-  ['refused on both sides', [true, true], true],
-])('a merge remembers a finished request that was %s', (_name, refusals, isRefused) => {
-  const { table, apply } = setUp()
-  for (const isRefusal of refusals) {
-    const outcome = {
-      version: NO_VERSION,
-      changed: [],
-      refused: isRefusal ? { key: 'k', current: undefined } : undefined,
-    }
-    apply({ ...MERGE, sessions: [{ client: 'c', floor: 2, outcomes: [[1, outcome]] }] })
-  }
-  expect(table.sessions()[0]?.outcomes.map(([, { refused }]) => refused !== undefined)).toEqual([isRefused])
 })
 
 it('the snapshot from which changes are reported is closed afterwards', () => {
@@ -165,14 +127,14 @@ it.each([
   expect([apply({ kind: 'write', writes })?.refused, table.size]).toEqual([refused, size])
 })
 
-it('a merge can delete a key', () => {
+it('a merge in a log from 1.x can delete a key', () => {
   const { table, apply, changes } = setUp()
   apply(put('k'))
   apply({
     ...MERGE,
     writes: [{ key: 'k', bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }],
   })
-  expect([table.size, changes.at(-1)]).toMatchObject([0, { cause: 'merge', entry: undefined }])
+  expect([table.size, changes.at(-1)]).toMatchObject([0, { cause: 'resync', entry: undefined }])
 })
 
 it.each([false, true])(

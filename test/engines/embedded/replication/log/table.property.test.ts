@@ -10,7 +10,7 @@ import { randomRuns, sum } from '../../../../support/random-runs.ts'
 
 const KEYS = ['a', 'bb', 'ccc', 'ü', 'long key']
 const OWNER = 2 ** 52
-const reader = { read: () => ({ value: 1, shared: true }) }
+const reader = { read: () => 1 }
 
 interface Value {
   readonly sequence: number
@@ -37,7 +37,7 @@ function watchedTable() {
   const replaced = (changes: Iterator<TableChange | undefined>): void => {
     for (const each of { [Symbol.iterator]: () => changes }) change(each)
   }
-  return { table: new Table(reader, { change, replaced, conflict() {} }), seen, evicted }
+  return { table: new Table(reader, { change, replaced }), seen, evicted }
 }
 
 /** Returns an operation for the log entry `sequence`, whose time is also `sequence`, and applies it to `values`. */
@@ -177,5 +177,5 @@ it('a table forgets only its oldest sessions, however many clients come and go',
   for (let i = 1; i <= 10_002; i++) {
     table.apply({ version: version(i), at: 0, client: `${i}`, request: 0, floor: 0, operation: { kind: 'none' } })
   }
-  expect(['2', '3', '10002'].map((client) => table.hasClient(client))).toEqual([false, true, true])
+  expect(['2', '3', '10002'].map((client) => table.isOver(client, 0))).toEqual([false, true, true])
 })

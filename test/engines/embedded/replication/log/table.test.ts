@@ -4,8 +4,8 @@ import { Table } from '../../../../../src/engines/embedded/replication/log/table
 import { Version } from '../../../../../src/store/engine/version.ts'
 
 it('an expired value counts as absent, by the time of the write and not by the clock of the replica', () => {
-  const listener = { change: () => {}, replaced: () => {}, conflict: () => {} }
-  const table = new Table({ read: () => ({ value: 1, shared: true }) }, listener)
+  const listener = { change: () => {}, replaced: () => {} }
+  const table = new Table({ read: () => 1 }, listener)
   let sequence = 0
   const put = (time: number, more: Partial<Write>) => {
     const write = { key: 'k', bytes: new Uint8Array(), ttl: undefined, stale: 0, expected: undefined, ...more }
@@ -19,8 +19,8 @@ it('an expired value counts as absent, by the time of the write and not by the c
 })
 
 it('deleting a value that has expired, but has not been removed yet, reports no change', () => {
-  const listener = { change: () => {}, replaced: () => {}, conflict: () => {} }
-  const table = new Table({ read: () => ({ value: 1, shared: true }) }, listener)
+  const listener = { change: () => {}, replaced: () => {} }
+  const table = new Table({ read: () => 1 }, listener)
   let sequence = 0
   const write = (at: number, bytes: Uint8Array | undefined) => {
     const writes = [{ key: 'k', bytes, ttl: 10, stale: 0, expected: undefined }]
@@ -36,8 +36,8 @@ it('deleting a value that has expired, but has not been removed yet, reports no 
 
 describe('the sessions of a table', () => {
   function setUp() {
-    const listener = { change: () => {}, replaced: () => {}, conflict: () => {} }
-    const table = new Table({ read: () => ({ value: 1, shared: true }) }, listener)
+    const listener = { change: () => {}, replaced: () => {} }
+    const table = new Table({ read: () => 1 }, listener)
     let sequence = 0
     const apply = (client: string, request: number, operation: Operation = { kind: 'write', writes: [] }) =>
       table.apply({ version: new Version(1, 'a', ++sequence), at: 0, client, request, floor: request, operation })
@@ -64,7 +64,7 @@ describe('the sessions of a table', () => {
 })
 
 it("a table has seen the other side's writes once a merge has added its vector", () => {
-  const table = Table.detached({ read: () => ({ value: 1, shared: true }) }, undefined)
+  const table = Table.detached({ read: () => 1 }, undefined)
   const theirs = new Version(1, 'b', 7)
   const operation: Operation = { kind: 'merge', writes: [], discarded: [], vector: [theirs], sessions: [] }
 

@@ -1,34 +1,48 @@
 import { describe, expect, it, vi } from 'vitest'
 import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
-import { only } from '../driver.ts'
-import { append, appended, at, entries, put, snapshot, term } from '../peer-messages.ts'
-import { type DrivenVoter, FIVE, hello, recoverReply, startLeader, startVoter, vote } from './driven-voter.ts'
+import { termLeader } from '../../../../../src/store/engine/version.ts'
+import { Driver, OPTIONS, only } from '../driver.ts'
+import { append, appended, at, entries, hello, put, snapshot, term } from '../peer-messages.ts'
+import { type DrivenVoter, startLeader, startVoter, vote } from './driven-voter.ts'
 
 function without(a: DrivenVoter, ...peers: string[]): DrivenVoter {
   for (const peer of peers) a.disconnect(peer)
   return a
 }
 
-describe('the reason why a member is not ready', () => {
-  it('names the absent members if there is no majority', () => {
-    expect(without(startVoter(), 'b', 'c').replica.missing).toBe('waiting for b, c: 1 of 3 members are connected')
+describe('the reason why a node is not ready', () => {
+  it('names the absent voters if there is no quorum', () => {
+    expect(without(startVoter(), 'b', 'c').replica.missing).toMatch(
+      /^there is no quorum without b, c\. .*store recover/,
+    )
   })
 
-  it('is that a new store needs all members, unless a majority has data', () => {
-    expect(without(startVoter({ durable: false }), 'c').replica.missing).toMatch(/^waiting for c: a store without data/)
-    expect(without(startVoter({ durable: false, members: FIVE }), 'd', 'e').replica.missing).toMatch(/without data/)
-    expect(without(startVoter({ durable: false, members: FIVE }), 'e').replica.missing).toBeUndefined()
+  it('is that a new store needs all members', () => {
+    const empty = new Driver(new VoterReplica({ ...OPTIONS, members: ['a', 'b', 'c'] }))
+    empty.receive('b', hello('b', { storeId: undefined }))
+    expect(empty.replica.missing).toMatch(/^waiting for c: a store without data/)
   })
 
-  it('is absent if the node is ready, or only needs an election', () => {
-    const withoutLoader = startVoter({ loader: ['c'] })
-    withoutLoader.receive('b', append('1b', '1b:3'))
-    const fresh = startVoter({ durable: false })
-    for (const peer of ['b', 'c']) fresh.receive(peer, { ...hello(peer, ['a', 'b', 'c']), hasData: false })
-    for (const a of [without(withoutLoader, 'c'), without(startVoter(), 'c'), fresh])
-      expect(a.replica.missing).toBeUndefined()
+  it('is absent if the node only needs an election, until that has taken a lease', () => {
+    const a = without(startVoter(), 'c')
+    expect(a.replica.missing).toBeUndefined()
+    a.wait(5000)
+    expect(a.replica.missing).toMatch(/^too few of the voters b respond/)
+  })
+
+  it('names the last leader if only this node has lost it', () => {
+    const a = without(startVoter(), 'b')
+    a.wait(5000)
+    expect(a.replica.missing).toMatch(/^this node is not connected to b/)
+  })
+
+  it('names a node with another history', () => {
+    const a = without(startVoter(), 'c')
+    a.receive('b', hello('b', { storeId: 'other' }))
+    expect(a.replica.missing).toMatch(/no quorum without b, c.* b has another history/)
   })
 })
 
@@ -45,19 +59,13 @@ it.each([
   },
 )
 
-it('a sole member is not ready before its election, nor with a failed disk if it has lost its state', () => {
-  const unrecovered = startVoter({ members: ['a'] }, { recovered: false })
-  unrecovered.failDisk()
-  expect([startVoter({ members: ['a'] }).replica.ready, unrecovered.replica.ready]).toEqual([false, false])
-})
-
 describe('a follower', () => {
   it('tells the leader at once when its disk fails, and acknowledges each snapshot', () => {
     const a = startVoter()
     a.receive('b', append('1b', '1b:3'))
     expect(only('appended', a.receive('b', snapshot('1b', '1b:1')))).toMatchObject([{ matchIndex: 3 }])
     expect(only('appended', a.receive('b', snapshot('1b', '1b:9'))).at(-1)).toMatchObject({ hint: 9 })
-    expect(only('appended', a.failDisk())).toMatchObject([{ recovered: false }])
+    expect(only('appended', a.failDisk())).toMatchObject([{ isStoring: false }])
     a.disconnect('b')
     expect(only('appended', a.repairDisk())).toEqual([])
   })
@@ -88,12 +96,9 @@ describe('a follower', () => {
 
   it('compares its table only with the current leader', () => {
     const a = startVoter({}, { currentTerm: term('2c') })
-    const step = { kind: 'start', vector: [at('1b:2')], seed: 1, isForMerge: false } as const
+    const step = { kind: 'start', vector: [at('1b:2')], seed: 1 } as const
     const replies = (inTerm: string) =>
-      only(
-        'compare-reply',
-        a.receive(term(inTerm).loader, { kind: 'compare', term: term(inTerm), id: 1, joinId: 0, step }),
-      )
+      only('compare-reply', a.receive(termLeader(term(inTerm)), { kind: 'compare', term: term(inTerm), id: 1, step }))
     expect(replies('1b')).toEqual([])
     expect(replies('2c')).not.toEqual([])
   })
@@ -103,21 +108,12 @@ describe('a follower', () => {
     a.receive('b', append(`${2 ** 27}b`, '1b:3'))
     expect(a.replica.leader).toBe('b')
   })
-
-  it('does not announce incarnations to a node that is not a member', () => {
-    const a = startVoter()
-    const sent = [
-      ...a.receive('x', hello('x', ['a', 'b', 'c'])),
-      ...a.receive('b', { kind: 'recover', incarnation: 2 }),
-    ]
-    expect(only('recover-reply', sent)).toMatchObject([{ to: 'b' }])
-  })
 })
 
 describe('a leader', () => {
   it('stops replicating to a node that has disconnected, and ignores that node for quiet periods', () => {
     const a = without(startLeader(), 'c')
-    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', hello('x'))
     a.receive('x', appended(4, a.now))
     expect(
       only('append', a.tick(2000))
@@ -127,16 +123,6 @@ describe('a leader', () => {
     expect(a.replica.isQuiet(a.now)).toBe(false)
     a.receive('b', appended(4, a.now))
     expect(a.replica.isQuiet(a.now)).toBe(true)
-  })
-
-  it('announces the incarnations before its first append, in every term', () => {
-    const a = startLeader()
-    a.receive('x', hello('x', ['a', 'b', 'c']))
-    a.tick(1)
-    a.replica.startTerm(2)
-    a.flush()
-    const sent = a.receive('b', vote('3a')).filter(({ to }) => to === 'x')
-    expect(sent.map(({ kind }) => kind).slice(0, 2)).toEqual(['recover-reply', 'append'])
   })
 
   it('does not revoke a role early because of a connection that is older than the role, whose holder it has never met', () => {
@@ -163,7 +149,7 @@ describe('a leader', () => {
     for (let key = 0; key < 20; key++) a.submit(put(`${key}`, { bytes: new Uint8Array(64 * 1024) }))
     for (const peer of ['b', 'c']) a.receive(peer, appended(a.replica.log.last.sequence, a.now))
     const snapshots = vi.spyOn(a.replica.table, 'snapshot')
-    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', hello('x'))
     a.receive('x', appended(0, a.now, { matchIndex: undefined }))
 
     const close = vi.spyOn(snapshots.mock.results[0]?.value, 'close')
@@ -172,12 +158,12 @@ describe('a leader', () => {
   })
 
   it('compares a large table over several turns, without waiting for ticks', () => {
-    const a = startLeader({ bounds: { entries: 1, bytes: 1 }, minComparedBytes: 0, mergeBatchSize: 1 })
+    const a = startLeader({ bounds: { entries: 1, bytes: 1 }, minComparedBytes: 0, comparedPerTurn: 1 })
     for (const key of 'stuvwxyz') a.submit(put(key))
     for (const peer of ['b', 'c']) a.receive(peer, appended(a.replica.log.last.sequence, a.now))
-    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', hello('x'))
     const id = only('compare', a.receive('x', appended(1, a.now, { matchIndex: undefined })))[0]?.id as number
-    a.receive('x', { kind: 'compare-reply', id, step: { kind: 'accept', vector: [at('1b:1')], clients: [] } })
+    a.receive('x', { kind: 'compare-reply', id, step: { kind: 'accept', vector: [at('1b:1')] } })
     expect(a.replica.busy).toBe(true)
   })
 
@@ -212,33 +198,5 @@ describe('a leader', () => {
     const { replica } = startLeader()
     replica.readIndexFor('b', { term: term('2a') })
     expect(replica.busy).toBe(false)
-  })
-})
-
-describe('a node that is not a member needs no snapshot after a majority has lost its state', () => {
-  const members = ['b', 'c', 'd']
-  const announce = (a: DrivenVoter, leader: string, number: number) =>
-    a.receive(
-      leader,
-      recoverReply('1b', { incarnation: 0, incarnations: members.map((name) => [name, number] as const) }),
-    )
-
-  it('if its leader has stayed', () => {
-    const a = startVoter({ members })
-    const matches = [1, 2].map((number) => {
-      announce(a, 'b', number)
-      return only('appended', a.receive('b', append('1b', '1b:3')))[0]?.matchIndex
-    })
-    expect(matches).toEqual([3, 3])
-  })
-
-  it('if its log is empty', () => {
-    const a = startVoter({ members, durable: false })
-    announce(a, 'b', 1)
-    a.receive('b', append('1b', '0:0', { commitIndex: 0 }))
-    announce(a, 'c', 2)
-    expect(only('appended', a.receive('c', append('2c', '0:0', { termStart: 1, commitIndex: 1 })))).toMatchObject([
-      { matchIndex: 0 },
-    ])
   })
 })

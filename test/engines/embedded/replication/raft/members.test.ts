@@ -1,5 +1,4 @@
 import { describe, expect, it } from 'vitest'
-import { Members } from '../../../../../src/engines/embedded/replication/raft/members.ts'
 import { seed } from '../../../../support/seed.ts'
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
 import { Scene } from '../scene.ts'
@@ -94,23 +93,12 @@ describe.each([false, true])('members (with disks: %s)', (durable) => {
 })
 
 describe('a store with members', () => {
-  it('recovers a member although the leader is being removed', () => {
-    // In these schedules, d becomes the leader while a starts without d in its list.
-    for (const seed of [97, 584, 613]) {
-      const scene = new Scene({ seed, members: [...three, 'd'] })
-      new Deploy(scene, 20_000).run(three, [...three, 'd'])
-      scene.run(20_000)
-      scene.expectEqual()
-    }
-  })
-
-  it('excludes nodes if their list differs by more than one name', () => {
-    const scene = new Scene({ members: three })
-    scene.simulation.members = [...three, 'd', 'e']
-    expect(() => {
-      scene.simulation.start('d')
-      scene.run(1000)
-    }).toThrow('excludes')
+  it('changes several members at once', () => {
+    const scene = new Scene({ members: three, durable: true })
+    new Deploy(scene, 20_000).run(['a', 'd', 'e'], ['d', 'e', ...three])
+    scene.run(20_000)
+    expect([...scene.loader().replica.voters.names].sort()).toEqual(['a', 'd', 'e'])
+    scene.expectEqual()
   })
 
   it('names the members that are missing when it starts', () => {
@@ -122,18 +110,4 @@ describe('a store with members', () => {
     expect(replica.missing).toBeUndefined()
     expect(replica.ready).toBe(true)
   })
-})
-
-it('a node stops being a member when the only peer that listed it has dropped it', () => {
-  const members = new Members(['a', 'b', 'c'], 'a')
-  members.agreesWith('b', ['a', 'b', 'c', 'd'])
-  expect(members.has('d')).toBe(true)
-  members.agreesWith('b', ['a', 'b', 'c'])
-  expect(members.has('d')).toBe(false)
-})
-
-it('a voter learns only the incarnations of the other members, so that a peer cannot grow its state', () => {
-  const members = new Members(['a', 'b', 'c'], 'a')
-  members.learn(['a', 'b', 'stranger'].map((name) => [name, 5]))
-  expect(members.incarnations).toEqual([['b', 5]])
 })

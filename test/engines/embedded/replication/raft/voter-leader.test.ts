@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { only } from '../driver.ts'
-import { appended, at, put, term } from '../peer-messages.ts'
-import { FIVE, hello, startCandidate, startLeader, vote } from './driven-voter.ts'
+import { appended, at, hello, put, term } from '../peer-messages.ts'
+import { FIVE, startCandidate, startLeader, vote } from './driven-voter.ts'
 
 describe('a consistent read', () => {
   it('waits until a majority has acknowledged an append that was sent after the read began', () => {
@@ -34,33 +34,35 @@ describe('a consistent read', () => {
 })
 
 describe('a leader', () => {
-  it('announces the incarnations to a node that is not a member, when it connects and when they change', () => {
+  it.each([
+    ['a learner', 'x', hello('x')],
+    ['a member that has lost its data', 'b', hello('b', { client: 'b#2', ids: ['new'], isEligible: false })],
+    ['the later of two processes with one copy', 'x', hello('x', { ids: ['b'], openedAt: 1 })],
+  ])('does not count the acknowledgment of %s', (_name, peer, greeting) => {
     const a = startLeader()
-    const announcement = (b: number) => [
-      {
-        to: 'x',
-        incarnation: 0,
-        incarnations: [
-          ['a', 1],
-          ['b', b],
-          ['c', 1],
-        ],
-      },
-    ]
-    expect(only('recover-reply', a.receive('x', hello('x', ['a', 'b', 'c'])))).toMatchObject(announcement(1))
-    a.receive('b', appended(4, a.now, { incarnation: 2 }))
-    expect(only('recover-reply', a.tick(1))).toMatchObject(announcement(2))
-    expect(only('recover-reply', a.tick(1))).toEqual([])
+    a.receive(peer, greeting)
+    a.receive(peer, appended(4, a.now))
+    a.submit(put('x'))
+    a.receive(peer, appended(5, a.now))
+    expect(a.replica.commitIndex).toBe(4)
+    a.receive('c', appended(5, a.now))
+    expect(a.replica.commitIndex).toBe(5)
   })
 
-  it('does not count the acknowledgment of an incarnation that has been replaced', () => {
-    const a = startLeader()
-    a.submit(put('x'))
-    a.receive('b', appended(4, a.now, { incarnation: 2 }))
-    a.receive('b', appended(5, a.now))
+  it('commits entries from earlier terms only through an entry of its own term: Raft, figure 8', () => {
+    const a = startCandidate()
+    a.receive('b', vote('2a'))
+    for (const peer of ['b', 'c']) a.receive(peer, appended(3, a.now))
+    expect(a.replica.commitIndex).toBe(2)
+    a.receive('b', appended(4, a.now))
     expect(a.replica.commitIndex).toBe(4)
-    a.receive('b', appended(5, a.now, { incarnation: 2 }))
-    expect(a.replica.commitIndex).toBe(5)
+  })
+
+  it('lets no follower infer the commit of an entry from an earlier term', () => {
+    const a = startCandidate({ members: FIVE })
+    for (const peer of ['b', 'c']) a.receive(peer, vote('2a'))
+    for (const peer of ['b', 'c']) a.receive(peer, appended(3, a.now))
+    expect(only('append', a.tick(1000)).map(({ commitIfStored }) => commitIfStored)).toEqual([0, 0, 0, 0])
   })
 
   it('measures its lease from when it sent the append, and not from the reply', () => {
@@ -82,24 +84,25 @@ describe('a leader', () => {
     expect(a.replica.acceptsWrites).toBe(false)
   })
 
-  it('steps down when its disk fails, even if no other node may take over', () => {
+  it('hands over when its disk fails, even to a node that may not accept writes', () => {
     const a = startLeader({ loader: ['a'] })
-    expect(only('timeout-now', a.failDisk())).toEqual([])
+    expect(only('timeout-now', a.failDisk())).toHaveLength(1)
     expect(a.replica.acceptsWrites).toBe(false)
   })
 
   it('that may not accept writes hands over to a node that may, and lets that node win', () => {
     const a = startLeader({ loader: ['c'] })
-    expect(only('timeout-now', a.tick(1))).toMatchObject([{ to: 'c', term: term('2a') }])
+    const sent = a.actions.flatMap((action) => (action.kind === 'send' ? [{ ...action.message, to: action.to }] : []))
+    expect(only('timeout-now', sent)).toMatchObject([{ to: 'c', term: term('2a') }])
     expect(a.tick(4000)).toEqual([])
   })
 
-  it('that closes hands over only if its whole log is committed', () => {
-    const a = startLeader({ members: FIVE })
+  it('that closes hands over to the follower that has stored the most, and then says goodbye', () => {
+    const a = startLeader()
     a.submit(put('x'))
-    a.receive('b', appended(5, a.now))
+    a.receive('c', appended(5, a.now))
     a.replica.close()
-    expect(only('timeout-now', a.flush())).toEqual([])
+    expect(a.flush().map(({ kind, to }) => `${kind} ${to}`)).toEqual(['timeout-now c', 'bye b', 'bye c'])
   })
 
   it('appends a write that is larger than its share of the disk quota, once nothing else is uncommitted', () => {
@@ -115,6 +118,18 @@ describe('a leader', () => {
     a.disconnect('c')
     a.submit(put('x'), { durability: 'all' })
     expect(a.outcomes).toEqual(['2 ERR_NO_QUORUM'])
+  })
+
+  it('holds an `all` write until a member that has lost its data is a voter again', () => {
+    const a = startLeader()
+    a.receive('c', hello('c', { client: 'c#2', ids: ['new'] }))
+    a.submit(put('x'), { durability: 'all' })
+    a.receive('b', appended(5, a.now))
+    expect(a.outcomes).toEqual([])
+
+    for (let round = 0; round < 3; round++)
+      for (const peer of ['c', 'b']) a.receive(peer, appended(a.replica.log.last.sequence, a.now))
+    expect(a.outcomes).toEqual(['1 settled'])
   })
 
   it('limits its uncommitted entries to a share of the disk quota, and resumes as they commit', () => {

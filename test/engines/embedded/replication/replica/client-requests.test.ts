@@ -6,11 +6,7 @@ import {
   ClientRequests,
   RequestBacklog,
 } from '../../../../../src/engines/embedded/replication/replica/client-requests.ts'
-import {
-  HeldRequests,
-  isConditional,
-  isLagExempt,
-} from '../../../../../src/engines/embedded/replication/replica/held-requests.ts'
+import { HeldRequests, isLagExempt } from '../../../../../src/engines/embedded/replication/replica/held-requests.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
 import type { Random } from '../../../../support/random.ts'
 import { randomRuns, sum } from '../../../../support/random-runs.ts'
@@ -198,16 +194,6 @@ it('a write that is applied again is acknowledged when its first copy is stored'
   expect(actions).toMatchObject([{ kind: 'settled' }])
 })
 
-it('a merge casts doubt on a pending write only if that write took effect', () => {
-  const { requests, actions, submit } = setUp()
-  for (const request of [1, 2]) submit(request)
-  requests.doubtPending(() => true)
-  requests.decided(1, OUTCOME, 1)
-  requests.decided(2, { version, changed: [], refused: { key: 'k', current: undefined } }, 2)
-  requests.settle(() => 2, version)
-  expect(actions).toMatchObject([{ code: 'ERR_NO_LOADER' }, { kind: 'settled' }])
-})
-
 it.each<[string, (requests: ClientRequests) => void]>([
   ['cancelled', (requests) => requests.endLease(1)],
   ['refused', (requests) => requests.refuseAll({ code: 'ERR_NO_QUORUM', message: '' })],
@@ -235,14 +221,14 @@ it('a lease that was not granted cannot be lost or used', () => {
   expect([actions, requests.allSent]).toMatchObject([[{ kind: 'lease' }, { code: 'ERR_COMPUTE_TIMEOUT' }], true])
 })
 
-it.each<[string, Pick<Request, 'operation' | 'fence'>, boolean, boolean]>([
-  ['a plain write', { operation: put('k') }, false, false],
-  ['an increment', { operation: { kind: 'increment', key: 'k', by: 1, ttl: undefined, stale: 0 } }, true, false],
-  ['a fenced write', { operation: put('k'), fence: 1 }, true, true],
-  ['a write that expects a version', { operation: put('k', { expected: 'absent' }) }, true, true],
-  ['an ephemeral write', { operation: put('k', ephemeralLifetime(2 ** 52)) }, true, true],
-])('whether %s depends on earlier writes, and whether it is exempt from `lag`', (_name, request, ...expected) => {
-  expect([isConditional(request), isLagExempt(request)]).toEqual(expected)
+it.each<[string, Pick<Request, 'operation' | 'fence'>, boolean]>([
+  ['a plain write', { operation: put('k') }, false],
+  ['an increment', { operation: { kind: 'increment', key: 'k', by: 1, ttl: undefined, stale: 0 } }, false],
+  ['a fenced write', { operation: put('k'), fence: 1 }, true],
+  ['a write that expects a version', { operation: put('k', { expected: 'absent' }) }, true],
+  ['an ephemeral write', { operation: put('k', ephemeralLifetime(2 ** 52)) }, true],
+])('whether %s is exempt from `lag`', (_name, request, expected) => {
+  expect(isLagExempt(request)).toEqual(expected)
 })
 
 it('a write that a snapshot lacks is still sent, and giving up on a finished one does nothing', () => {

@@ -7,13 +7,14 @@ const SOON = 20
 const kinds: [string, ConstructorParameters<typeof Scene>[0]][] = [
   ['three members', { members: ['a', 'b', 'c'] }],
   ['five members', { members: ['a', 'b', 'c', 'd', 'e'] }],
-  ['an open store of three nodes', { others: ['a', 'b', 'c'] }],
-  ['an open store of five nodes', { others: ['a', 'b', 'c', 'd', 'e'] }],
+  ['three nodes without members', { others: ['a', 'b', 'c'] }],
+  ['five nodes without members', { others: ['a', 'b', 'c', 'd', 'e'] }],
 ]
 
 function silently(scene: Scene): void {
   const sent = scene.sentMessages
-  // Heartbeats are not counted.
+  // Heartbeats are not counted, so wait until one has just passed.
+  for (const { length } = sent; sent.length === length; ) scene.run(SOON)
   for (let before = -1; before !== sent.length; ) {
     before = sent.length
     scene.run(SOON)
@@ -58,34 +59,22 @@ function countsOf(scene: Scene): Record<string, number> {
 
 describe('a write sends no more messages than its acknowledgement needs', () => {
   it.each([
-    ['an open store of 2 nodes', { others: names(2) }, { append: 1, appended: 1 }, { submit: 1, append: 1 }],
-    ['an open store of 3 nodes', { others: names(3) }, { append: 2, appended: 1 }, { submit: 1, append: 2 }],
-    // The second message tells the follower that the other nodes have its write.
-    [
-      'an open store of 4 nodes',
-      { others: names(4) },
-      { append: 3, appended: 2 },
-      { submit: 1, append: 4, appended: 1 },
-    ],
-    [
-      'an open store of 16 nodes',
-      { others: names(16) },
-      { append: 15, appended: 8 },
-      { submit: 1, append: 16, appended: 7 },
-    ],
+    ['2 nodes', { others: names(2) }, { append: 1, appended: 1 }, { submit: 1, append: 1, appended: 1 }],
+    ['3 nodes', { others: names(3) }, { append: 2, appended: 2 }, { submit: 1, append: 2, appended: 2 }],
+    // A learner gets one message, once the write is committed.
+    ['4 nodes', { others: names(4) }, { append: 3, appended: 2 }, { submit: 1, append: 3, appended: 2 }],
+    // No single follower completes a majority of five, so each voter needs a second message.
+    ['16 nodes', { others: names(16) }, { append: 19, appended: 4 }, { submit: 1, append: 19, appended: 4 }],
     ['3 members', { members: names(3) }, { append: 2, appended: 2 }, { submit: 1, append: 2, appended: 2 }],
-    // Every other node is told when the write is committed.
     [
       '3 members and 5 others',
       { members: names(3), others: ['x1', 'x2', 'x3', 'x4', 'x5'] },
-      { append: 12, appended: 2 },
-      { submit: 1, append: 12, appended: 2 },
+      { append: 7, appended: 2 },
+      { submit: 1, append: 7, appended: 2 },
     ],
   ])('%s', (_name, options, ofLoader, ofFollower) => {
     const scene = new Scene({ ...options, latency: 0 })
     const [follower] = scene.others(scene.loader())
-    // The first write also records the size of the cluster.
-    scene.put(scene.loader().name, 'first')
     for (const [name, expected] of [
       [scene.loader().name, ofLoader],
       [follower?.name as string, ofFollower],
@@ -107,7 +96,6 @@ it('a write does not wait for a frozen node if other nodes can form the majority
     scene.put(scene.loader().name, 'first')
     scene.run(40)
     expect(scene.settlements).toHaveLength(before + 1)
-    // Later writes no longer ask the frozen node.
     for (let i = 1; i < 20; i++) {
       scene.put(scene.loader().name, `k${i}`)
       scene.run(8)

@@ -1,10 +1,7 @@
 import { expect, it } from 'vitest'
-import { NO_VERSION } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { CLEAR_MARKER, NO_VERSION } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseRequest } from '../../../../../src/engines/embedded/replication/log/messages.ts'
-import {
-  CLEAR_MARKER,
-  ComputeLeaseTable,
-} from '../../../../../src/engines/embedded/replication/replica/compute-leases.ts'
+import { ComputeLeaseTable } from '../../../../../src/engines/embedded/replication/replica/compute-leases.ts'
 import type { Version } from '../../../../../src/store/engine/version.ts'
 import { at, put } from '../peer-messages.ts'
 

@@ -13,15 +13,13 @@ const VERSION = at('1b:1')
 const roleKey = (client: string) => `${ROLE_PREFIX}lock\0job\u00001\0${client}`
 const value = (key: string, client: string) => ({ key, owner: ownerId(client), version: VERSION }) as StoredEntry
 
-/** The owners as `a#2` sees them, which is a member that has been connected to `b#1` since the time 0. */
+/** The owners as `a#2` sees them, which has been connected to `b#1` since the time 0. */
 function setUp() {
-  const owners = new EphemeralOwners(ownerId('a#2'), LEASE_MS)
-  owners.protectRoles(OPTIONS)
+  const owners = new EphemeralOwners(ownerId('a#2'), OPTIONS)
   owners.connected('b', 'b#1', 0)
-  const lead = (now: number, values: StoredEntry[], previous?: string) =>
+  const lead = (now: number, values: StoredEntry[]) =>
     owners.lead(
       values.map((entry) => [entry.key, entry]),
-      previous,
       now,
     )
   const take = (now: number, limit = 10) => owners.takeOrphans(now, limit).map(({ key }) => key)
@@ -58,14 +56,10 @@ it('a former leader forgets the values that it tracked, because it no longer see
   expect(take(0)).toEqual([])
 })
 
-it.each([
-  ['from the last log entry, if it led before', 'b', 1000],
-  ['from the election, if it did not', 'c', 3000],
-])("an owner's silence counts %s", (_name, previous, since) => {
-  const { owners, lead, nextRemoval } = setUp()
-  owners.logReceived(1000)
-  lead(3000, [value('k', 'b#1')], previous)
-  expect(nextRemoval(3000)).toBe(since + LEASE_MS)
+it("an owner's silence counts from the election", () => {
+  const { lead, nextRemoval } = setUp()
+  lead(3000, [value('k', 'b#1')])
+  expect(nextRemoval(3000)).toBe(3000 + LEASE_MS)
 })
 
 it('an owner that the leader has never met is absent, and has one lease to connect', () => {
@@ -83,24 +77,17 @@ it('a silent holder keeps its role past the lease, and counts as absent until it
   expect([take(LEASE_MS), owners.hasAbsentOwners]).toEqual([[], false])
 })
 
-it.each<[string, string, (owners: EphemeralOwners) => void, number]>([
-  ['is silent', 'b#1', () => {}, REVOCATION_MS],
-  ['is a stranger', 'c#1', () => {}, REVOCATION_MS],
-  ["is an earlier process of the leader's node", 'a#1', () => {}, LEASE_MS],
-  ['has a successor that connected after the role arrived', 'c#1', (it) => it.connected('c', 'c#2', 101), LEASE_MS],
-  ['may be later than the connected process of its node', 'c#2', (it) => it.connected('c', 'c#1', 100), REVOCATION_MS],
-  [
-    'may be later than a process that has merely repeated its hello',
-    'b#2',
-    (it) => it.connected('b', 'b#1', 200),
-    REVOCATION_MS,
-  ],
-])('a role outlasts the lease only if its holder may be running: the holder %s', (_name, client, prepare, delayMs) => {
+it.each<[string, string, (owners: EphemeralOwners) => void]>([
+  ['is silent', 'b#1', () => {}],
+  ['has disconnected before the election', 'b#1', (it) => it.disconnected('b')],
+  ['is a stranger', 'c#1', () => {}],
+  ["has the name of the leader's node", 'a#1', () => {}],
+  ['has the name of a node that has connected since', 'c#1', (it) => it.connected('c', 'c#2', 101)],
+])('a new leader waits for the whole revocation delay if the holder %s', (_name, client, prepare) => {
   const { owners, lead, nextRemoval } = setUp()
-  owners.logReceived(100)
   prepare(owners)
   lead(1000, [value(roleKey(client), client)])
-  expect(nextRemoval(1000)).toBe(1000 + delayMs)
+  expect(nextRemoval(1000)).toBe(1000 + REVOCATION_MS)
 })
 
 it("a disconnected holder's role is revoked as soon as that holder is known to have exited", () => {

@@ -8,11 +8,11 @@ const LEASE_MS = 6
 
 it('an ephemeral value is removed exactly when its current owner has disconnected or been silent for a lease', () => {
   for (const random of randomRuns(8)) {
-    const owners = new EphemeralOwners(ownerId('leader#1'), LEASE_MS)
+    const owners = new EphemeralOwners(ownerId('leader#1'), { heartbeat: 1, lease: LEASE_MS })
     const peers = ['a', 'b', 'c'].map((name) => ({ name, owner: ownerId(`${name}#1`), isConnected: true, heardAt: 0 }))
     const entries = new Map<string, StoredEntry>()
     for (const { name } of peers) owners.connected(name, `${name}#1`, 0)
-    owners.lead([], undefined, 0)
+    owners.lead([], 0)
 
     for (let now = 1; now < 80; now++) {
       const [peer, key] = [random.pick(peers), `key ${random.below(6)}`]

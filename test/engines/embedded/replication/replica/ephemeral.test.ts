@@ -77,13 +77,15 @@ describe.each([
     expect(keys(scene, second)).toEqual(['follower'])
   })
 
-  it('are removed when the loader that wrote them freezes', () => {
+  it('are removed a lease after the election when the loader that wrote them freezes', () => {
     const { scene, loader, first, second } = open()
     put(scene, loader.name, 'loader')
     put(scene, first, 'follower')
     scene.run(1000)
     scene.simulation.pause(loader)
-    scene.run(7000)
+    scene.run(9000)
+    expect(keys(scene, second)).toEqual(['follower', 'loader'])
+    scene.run(3000)
     expect(keys(scene, second)).toEqual(['follower'])
   })
 

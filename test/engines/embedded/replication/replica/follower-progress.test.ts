@@ -1,10 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import type { LeaderComparison } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import { Log, type LogEntry } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import { NO_JOIN } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
 import {
   type AppendHead,
+  type Copy,
   FollowerProgress,
   Followers,
 } from '../../../../../src/engines/embedded/replication/replica/followers.ts'
@@ -13,30 +13,33 @@ import { at, entries, term } from '../peer-messages.ts'
 
 const LAG_MS = 100
 const HEAD: AppendHead = {
-  ...{
-    term: term('1a'),
-    commitIndex: 10,
-    allIndex: 10,
-    acceptsWrites: true,
-    termStart: 1,
-    unanimous: false,
-    sentAt: 0,
-  },
+  term: term('1a'),
+  commitIndex: 10,
+  allIndex: 10,
+  acceptsWrites: true,
+  termStart: 1,
+  sentAt: 0,
 }
 
 /** A follower that has all ten entries of the log, and knows that they are committed. */
-function setUp(joinId = 1) {
+function setUp() {
   const log = new Log()
   log.reset(at('1a:10'))
-  const follower = new FollowerProgress(11, false, joinId)
+  const follower = new FollowerProgress(11)
+  let copy: Copy | undefined
   const grow = () => log.append(entries(`1a:${log.last.sequence + 1}`)[0] as LogEntry)
   const send = (head: Partial<AppendHead> = {}, heartbeat = false) => [
-    ...follower.nextMessages(log, { ...HEAD, ...head }, heartbeat, () => expect.unreachable()),
+    ...follower.nextMessages(log, { ...HEAD, ...head }, heartbeat, () => copy ?? expect.unreachable()),
   ]
   const delay = (head: Partial<AppendHead> = {}) => follower.timeToWait(log, { ...HEAD, ...head }, LAG_MS, 0)
+  /** The follower asks for trimmed entries, so that the next `send` starts with this snapshot. */
+  const lagBehind = (given: Copy) => {
+    copy = given
+    follower.mismatched(5, 0)
+  }
   send()
   follower.matched(10)
-  return { follower, grow, send, delay }
+  return { follower, grow, send, delay, lagBehind }
 }
 
 /** Each of these values fills a part of a snapshot. */
@@ -57,7 +60,6 @@ describe('with `lag`, a message', () => {
     ["has the follower's own write", (follower) => follower.requested(11, false)],
     ['needs an acknowledgment', (follower) => follower.awaitReply(11)],
     ['is a probe', (follower) => follower.mismatched(10, 0)],
-    ['is part of a snapshot', (follower) => follower.sendSnapshot({ snapshot: snapshotOf(1) })],
   ])('does not wait if it %s', (_name, prepare) => {
     const { follower, grow, delay } = setUp()
     grow()
@@ -81,12 +83,22 @@ describe('with `lag`, a message', () => {
   })
 })
 
-describe('without members, a follower is sent a new commit index', () => {
-  it("only if it covers one of the follower's own writes", () => {
+describe('a follower is sent a new commit index', () => {
+  it('once', () => {
     const { grow, send } = setUp()
     grow()
     send()
-    expect(send({ commitIndex: 11, allIndex: 11 })).toEqual([])
+    expect([send({ commitIndex: 11 }), send({ commitIndex: 11 })]).toMatchObject([[{ commitIndex: 11 }], []])
+  })
+
+  it('together with the entry, if it may receive only committed ones', () => {
+    const { follower, grow, send } = setUp()
+    grow()
+    follower.sendLimit = 10
+    expect(send()).toEqual([])
+    grow()
+    follower.sendLimit = 11
+    expect(send({ commitIndex: 11 })).toMatchObject([{ commitIndex: 11, entries: entries('1a:11') }])
   })
 
   it('unless it has inferred it from the entries that it received', () => {
@@ -97,19 +109,6 @@ describe('without members, a follower is sent a new commit index', () => {
     send()
     expect(send({ commitIndex: 11 })).toEqual([])
   })
-
-  it('even after it was told, once, that its own copy completes the majority', () => {
-    const { follower, grow, send } = setUp()
-    grow()
-    follower.requested(11, false)
-    send()
-    follower.commitIfStored = 11
-    expect([send(), send(), send({ commitIndex: 11 })]).toMatchObject([
-      [{ commitIfStored: 11 }],
-      [],
-      [{ commitIndex: 11 }],
-    ])
-  })
 })
 
 describe('an acknowledgment', () => {
@@ -119,23 +118,6 @@ describe('an acknowledgment', () => {
     expect(send()).toMatchObject([{ canWait: true }])
     follower.awaitReply(11)
     expect([send(), send()]).toMatchObject([[{ canWait: false, entries: [] }], []])
-  })
-
-  it('is awaited until it covers the requested entry', () => {
-    const { follower, grow, send } = setUp()
-    grow()
-    send({}, true)
-    follower.matched(10)
-    expect(follower.isAwaited).toBe(true)
-    follower.matched(11)
-    expect(follower.isAwaited).toBe(false)
-  })
-
-  it('is late once, counted from the request or from a later contact', () => {
-    const { follower, send } = setUp()
-    send({}, true)
-    follower.contacted(50)
-    expect([149, 150, 151].map((now) => follower.checkAckTimeout(now, 100))).toEqual([false, true, false])
   })
 
   it('is requested again for entries that are resent after a rejection', () => {
@@ -150,9 +132,9 @@ describe('an acknowledgment', () => {
 
   it('that is out of date does not lower what a follower is known to have stored', () => {
     const { follower } = setUp()
-    follower.setCounts(true)
+    follower.setStoring(true)
     follower.matched(10)
-    follower.setCounts(true)
+    follower.setStoring(true)
     follower.matched(9)
     expect(follower.matchIndex).toBe(10)
   })
@@ -169,7 +151,7 @@ describe('a probe', () => {
   })
 
   it('is not repeated because the commit index has advanced', () => {
-    const { follower, grow, send } = setUp(NO_JOIN)
+    const { follower, grow, send } = setUp()
     grow()
     follower.mismatched(10, 0)
     expect([send().length, send({ commitIndex: 11 }).length]).toEqual([1, 0])
@@ -178,8 +160,8 @@ describe('a probe', () => {
 
 describe('a snapshot', () => {
   it('is sent four parts per turn, up to a window that acknowledgments move', () => {
-    const { follower, send } = setUp()
-    follower.sendSnapshot({ snapshot: snapshotOf(30) })
+    const { follower, send, lagBehind } = setUp()
+    lagBehind({ snapshot: snapshotOf(30) })
     expect(Array.from({ length: 5 }, () => send().length)).toEqual([4, 4, 4, 4, 0])
 
     // Only the first is new: the others are late, for another snapshot, and for a part that was not sent.
@@ -190,20 +172,20 @@ describe('a snapshot', () => {
       [1, 16],
     ] as const)
       follower.partReceived(id, index)
-    expect([follower.partsReceived, send()]).toMatchObject([2, [{ index: 16 }, { index: 17 }]])
+    expect(send()).toMatchObject([{ index: 16 }, { index: 17 }])
   })
 
-  it('that is throttled is sent one part at a time, with heartbeats in between', () => {
-    const { follower, send } = setUp()
-    follower.sendSnapshot({ snapshot: snapshotOf(3) })
-    follower.isThrottled = true
-    expect([send(), send(), send({}, true)]).toMatchObject([[{ index: 0 }], [], [{ kind: 'append', canWait: false }]])
+  it('is not held back by `lag`, and has heartbeats in between', () => {
+    const { send, delay, lagBehind } = setUp()
+    lagBehind({ snapshot: snapshotOf(30) })
+    send()
+    expect(delay()).toBe(0)
+    expect(send({}, true).at(-1)).toMatchObject({ kind: 'append', canWait: false })
   })
 
   it('is not repeated because of the rejections that arrive while it is sent', () => {
-    const { follower, send } = setUp()
-    follower.mismatched(5, 0)
-    follower.sendSnapshot({ snapshot: snapshotOf(5) })
+    const { follower, send, lagBehind } = setUp()
+    lagBehind({ snapshot: snapshotOf(5) })
     send()
     follower.mismatched(20, 1)
     send({ sentAt: 2 })
@@ -212,29 +194,29 @@ describe('a snapshot', () => {
   })
 
   it("may contain the follower's own writes, so the follower is told when all nodes have stored it", () => {
-    const { follower, grow, send } = setUp()
+    const { grow, send, lagBehind } = setUp()
     grow()
-    follower.sendSnapshot({ snapshot: new Snapshot(1, new Map(), at('1a:11'), [], [], () => {}) })
+    lagBehind({ snapshot: new Snapshot(1, new Map(), at('1a:11'), [], [], () => {}) })
     send()
     expect(send({ allIndex: 11 })).toMatchObject([{ allIndex: 11 }])
   })
 
   it.each<[string, (followers: Followers) => void]>([
-    ['another snapshot replaces it', (all) => all.get('b')?.sendSnapshot({ snapshot: snapshotOf(1) })],
-    ['its follower rejoins', (all) => all.set('b', new FollowerProgress(1, true))],
+    ['its follower rejoins', (all) => all.set('b', new FollowerProgress(1))],
     ['its follower leaves', (all) => all.delete('b')],
     ['its leader steps down', (all) => all.clear()],
   ])('is closed when %s, so that the table stops preserving values for it', (_name, end) => {
-    const { follower } = setUp()
-    const snapshot = snapshotOf(3)
-    follower.sendSnapshot({ snapshot })
+    const { follower, send, lagBehind } = setUp()
+    const snapshot = snapshotOf(30)
+    lagBehind({ snapshot })
+    send()
     end(new Followers().set('b', follower))
     expect(snapshot.done).toBe(true)
   })
 })
 
 it('the log has been sent as far as the slowest follower has been sent it', () => {
-  const followers = new Followers().set('b', new FollowerProgress(4, false)).set('c', new FollowerProgress(9, false))
+  const followers = new Followers().set('b', new FollowerProgress(4)).set('c', new FollowerProgress(9))
   expect(followers.sentIndex).toBe(3)
   followers.clear()
   expect(followers.sentIndex).toBe(Number.POSITIVE_INFINITY)
@@ -244,9 +226,9 @@ it.each<[string, LeaderComparison['result'], string, number]>([
   ['only the differences, each once', valuesOf(6), 'differences', 6],
   ['the whole table, if it has failed', 'checksum', 'snapshot', 9],
 ])('after a comparison, a follower is sent %s', (_name, result, kind, count) => {
-  const { follower, send } = setUp()
+  const { send, lagBehind } = setUp()
   const comparison = { advance() {}, result: undefined } as LeaderComparison
-  follower.sendSnapshot({ snapshot: snapshotOf(9), comparison })
+  lagBehind({ snapshot: snapshotOf(9), comparison })
   expect(send()).toEqual([])
 
   comparison.result = result
@@ -261,16 +243,10 @@ it('a rejection that answers no probe never causes a snapshot', () => {
 })
 
 it('a member infers a commit from an empty append too, and is sent none just to that end', () => {
-  const { follower, grow, send } = setUp(NO_JOIN)
+  const { follower, grow, send } = setUp()
   grow()
   follower.requested(11, false)
   send()
   follower.commitIfStored = 11
   expect([send(), send({}, true), send({ commitIndex: 11 })].map(({ length }) => length)).toEqual([0, 1, 0])
-})
-
-it("further requests for an acknowledgment do not postpone a silent follower's deadline", () => {
-  const { follower, send } = setUp()
-  for (const sentAt of [0, 90]) send({ sentAt }, true)
-  expect(follower.checkAckTimeout(100, 100)).toBe(true)
 })

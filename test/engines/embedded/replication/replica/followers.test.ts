@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import type { LeaderComparison } from '../../../../../src/engines/embedded/replication/log/comparison.ts'
 import { Log } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
 import { type AppendHead, FollowerProgress } from '../../../../../src/engines/embedded/replication/replica/followers.ts'
@@ -14,11 +15,11 @@ it('a stale rejection does not cause a snapshot to be resent', () => {
   const snapshot = () => ({ snapshot: new Snapshot(++snapshots, new Map(), at(50), [], [], () => {}) })
   const fill = (follower: FollowerProgress, sentAt: number, heartbeat: boolean) => {
     const head = {
-      ...{ term: at(0), commitIndex: 50, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt },
+      ...{ term: at(0), commitIndex: 50, allIndex: 0, acceptsWrites: true, termStart: 1, sentAt },
     }
     return [...follower.nextMessages(log, head satisfies AppendHead, heartbeat, snapshot)].map(({ kind }) => kind)
   }
-  const follower = new FollowerProgress(51, true)
+  const follower = new FollowerProgress(51)
   expect(fill(follower, 1, true)).toEqual(['append'])
   expect(fill(follower, 2, true)).toEqual(['append'])
   follower.mismatched(0, 1)
@@ -36,11 +37,12 @@ it('a follower is sent a new commit index only if it cannot infer it', () => {
   const log = new Log()
   log.reset(at(50))
   log.append({ version: at(51), at: 0, client: '', request: 0, floor: 0, operation: { kind: 'none' } })
-  const follower = new FollowerProgress(51, false)
+  const follower = new FollowerProgress(51)
+  follower.matched(50)
   follower.commitIfStored = 51
   const fill = (commitIndex: number) => {
     const head = {
-      ...{ term: at(0), commitIndex, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt: 1 },
+      ...{ term: at(0), commitIndex, allIndex: 0, acceptsWrites: true, termStart: 1, sentAt: 1 },
     }
     return [...follower.nextMessages(log, head satisfies AppendHead, false, () => expect.unreachable())]
   }
@@ -52,17 +54,17 @@ it('a follower is sent a new commit index only if it cannot infer it', () => {
 })
 
 it('what a follower acknowledged without a disk does not count once its disk works again', () => {
-  const follower = new FollowerProgress(1, false)
-  follower.setCounts(false)
+  const follower = new FollowerProgress(1)
+  follower.setStoring(false)
   follower.matched(10, false)
 
-  follower.setCounts(true)
+  follower.setStoring(true)
   follower.matched(4)
   expect(follower.matchIndex).toBe(4)
 })
 
 const HEAD: AppendHead = {
-  ...{ term: at(0), commitIndex: 0, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt: 1 },
+  ...{ term: at(0), commitIndex: 0, allIndex: 0, acceptsWrites: true, termStart: 1, sentAt: 1 },
 }
 
 it('a silent follower is sent a bounded window, which its acknowledgments and a rejection open again', () => {
@@ -70,7 +72,8 @@ it('a silent follower is sent a bounded window, which its acknowledgments and a 
   const operation = put('x', { bytes: new Uint8Array(1 << 20) })
   for (let index = 1; index <= 30; index++)
     log.append({ version: at(index), at: 0, client: '', request: 0, floor: 0, operation })
-  const follower = new FollowerProgress(1, false)
+  const follower = new FollowerProgress(1)
+  follower.matched(0)
   const sendEntries = () =>
     [...follower.nextMessages(log, HEAD, false, () => expect.unreachable())].flatMap(({ entries }) =>
       entries.map(({ version }) => version.sequence),
@@ -91,14 +94,16 @@ it('a silent follower is sent a bounded window, which its acknowledgments and a 
 it('a follower that reports conflicting entries gets one snapshot, and no reply counts until that is complete', () => {
   const log = new Log()
   log.reset(at(50))
-  const follower = new FollowerProgress(51, true)
+  const follower = new FollowerProgress(51)
   const copy = () => ({ snapshot: new Snapshot(1, new Map(), at(50), [], [], () => {}) })
   const send = () => [...follower.nextMessages(log, HEAD, true, copy)].map(({ kind }) => kind)
 
   follower.mismatched(51, 1)
   expect([send(), send()]).toEqual([['snapshot', 'append'], ['append']])
 
-  follower.sendSnapshot(copy())
+  const comparison = { advance() {} } as LeaderComparison
+  follower.mismatched(0, 2)
+  expect([...follower.nextMessages(log, HEAD, false, () => ({ ...copy(), comparison }))]).toEqual([])
   follower.matched(50)
   expect(follower.matchIndex).toBe(0)
 })

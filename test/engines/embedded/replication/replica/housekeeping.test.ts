@@ -9,10 +9,9 @@ import {
   type LogEntry,
   type Operation,
 } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/voter.ts'
+import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/copy.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
-import { startLeader as startOpenLeader } from '../open/driven-node.ts'
 import { append, appended, entries, put } from '../peer-messages.ts'
 import { type DrivenVoter, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
@@ -167,16 +166,6 @@ it('a new leader indexes at most 10,000 values in one turn', () => {
   expect(a.replica.busy).toBe(true)
   a.flush()
   expect(a.replica.busy).toBe(false)
-})
-
-it('a backlog of expired values waits during a handover, so that the successor can catch up', () => {
-  const a = startOpenLeader()
-  a.submit(putMany(4001, 100))
-  a.now += 100
-  a.replica.tick(a.now)
-  a.replica.isSealed = true
-  a.flush()
-  expect([a.replica.table.size, a.replica.busy]).toEqual([1, false])
 })
 
 it('a replica trims no entry that its disk has yet to save', () => {

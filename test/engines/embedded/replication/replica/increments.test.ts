@@ -9,7 +9,7 @@ function countOnAll(scene: Scene): void {
   for (const process of scene.all) scene.simulation.submit(process, increment, 'majority')
 }
 
-describe('an increment that a paused loader has applied but not sent', () => {
+describe('an increment that a paused loader has appended but not sent', () => {
   /** The writer's increment reaches only the loader. Its successor then applies one increment of its own first. */
   function pauseInIncrement(writer: string) {
     const scene = new Scene({ others: ['a', 'b', 'c'], loader: ['a', 'b'], latency: 1 })
@@ -17,7 +17,7 @@ describe('an increment that a paused loader has applied but not sent', () => {
     simulation.submit(scene.process(writer), increment, 'majority')
     simulation.pauseBeforeSend(scene.process('a'))
     scene.run(100)
-    expect(scene.all.map(({ replica }) => replica.table.size)).toEqual([1, 0, 0])
+    expect(scene.all.map(({ replica }) => replica.log.last.sequence - replica.commitIndex)).toEqual([1, 0, 0])
 
     simulation.submit(scene.process('b'), increment, 'majority')
     scene.run(10_000)
@@ -28,12 +28,8 @@ describe('an increment that a paused loader has applied but not sent', () => {
     return { sum, acknowledged: scene.settlements.sort(), refusals: scene.refusals }
   }
 
-  it('is rejected if the merge discards it', () => {
-    expect(pauseInIncrement('a')).toEqual({ sum: 1, acknowledged: ['b'], refusals: ['a ERR_NO_LOADER'] })
-  })
-
-  it('does not replace the sum that it wrote when it was resent', () => {
-    expect(pauseInIncrement('c')).toEqual({ sum: 2, acknowledged: ['b', 'c'], refusals: [] })
+  it.each(['a', 'c'])('is counted once when %s resends it', (writer) => {
+    expect(pauseInIncrement(writer)).toEqual({ sum: 2, acknowledged: [writer, 'b'].sort(), refusals: [] })
   })
 })
 

@@ -3,7 +3,7 @@ import type { LeaseRequest } from '../../../../../src/engines/embedded/replicati
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
 import { Scene } from '../scene.ts'
 
-/** The loader grants a lease while the holder is rejoining it, so the grant can arrive before the log does. */
+/** The loader grants a lease while the holder is reconnecting, so the grant can arrive before their logs have matched. */
 describe.each(Array.from({ length: 10 }, (_, i) => i + 1))(
   'a lease that was granted just before its holder follows, seed %i',
   (seed) => {
@@ -22,10 +22,14 @@ describe.each(Array.from({ length: 10 }, (_, i) => i + 1))(
         scene.simulation.handle(process, () => process.replica.requests.requestLease(request))
         return request.request
       }
-      const { name } = scene.loader()
-      scene.simulation.handle(holder, (now) => holder.replica.receive(name, { kind: 'leave' }, now))
+      const loader = scene.loader()
+      scene.simulation.handle(loader, (now) => loader.replica.peerDown(holder.name, now))
+      scene.simulation.handle(holder, (now) => {
+        holder.replica.peerDown(loader.name, now)
+        holder.replica.peerUp(loader.name)
+      })
       const lease = ask(holder)
-      scene.run(10)
+      scene.run(20)
       ask(other)
       scene.run(10)
       expect(scene.granted).toMatchObject([{ node: holder.name, verdict: { kind: 'granted' } }])

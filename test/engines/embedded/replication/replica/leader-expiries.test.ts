@@ -11,10 +11,7 @@ import { OPTIONS } from '../driver.ts'
 
 it('removes each value when its last lifetime ends and no sooner, even if the wall clock is set back', () => {
   for (const random of randomRuns(15)) {
-    const table: Table = new Table(
-      { read: () => ({ value: 1, shared: true }) },
-      { change: (change) => expiries.changed(change), replaced() {}, conflict() {} },
-    )
+    const table: Table = new Table({ read: () => 1 }, { change: (change) => expiries.changed(change), replaced() {} })
     let [now, sequence, wallOffset] = [0, 0, 1_000_000]
     const expiries = new LeaderExpiries(table, () => wallOffset)
     const append = (at: number, operation: Operation) =>
@@ -42,7 +39,7 @@ it('removes each value when its last lifetime ends and no sooner, even if the wa
 /** A leader whose log is applied only as far as the test applies it. */
 function setUp() {
   const clock = { offset: 1_000_000 }
-  const table: Table = new Table(OPTIONS.reader, { change: (it) => expiries.changed(it), replaced() {}, conflict() {} })
+  const table: Table = new Table(OPTIONS.reader, { change: (it) => expiries.changed(it), replaced() {} })
   const expiries = new LeaderExpiries(table, () => clock.offset)
   const next = () => table.lastApplied.sequence + 1
   const apply = (operation: Operation, at = expiries.wallTime(0)) =>

@@ -6,9 +6,8 @@ import { decode, encode } from '../../../../../src/erlang/term/index.ts'
 import type { Put } from '../../../../../src/store/engine/engine.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
-import * as open from '../open/driven-node.ts'
-import { append, appended, at, entries, put } from '../peer-messages.ts'
-import { type DrivenVoter, hello, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
+import { append, appended, at, entries, hello, put } from '../peer-messages.ts'
+import { type DrivenVoter, startCandidate, startLeader, startVoter, vote } from '../raft/driven-voter.ts'
 
 const INCREMENT: Increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 }
 const LEASE: LeaseRequest = {
@@ -264,11 +263,11 @@ it('a new leader confirms no read until it has applied what its predecessors com
   expect(read()).toEqual(at('2a:4'))
 })
 
-describe('with `lag`, a non-member', () => {
+describe('with `lag`, a learner', () => {
   /** The member `a` leads, and `x` has caught up with it. */
   function startWithReader(): DrivenVoter {
     const a = startLeader({ lag: 5000 })
-    a.receive('x', hello('x', ['a', 'b', 'c']))
+    a.receive('x', hello('x'))
     a.receive('x', appended(4, a.now))
     return a
   }
@@ -279,13 +278,13 @@ describe('with `lag`, a non-member', () => {
 
   it('gets a plain write with the next heartbeat', () => {
     const a = startWithReader()
-    expect([a.submit(put('k')), a.tick(1000)].map(sentToReader)).toEqual([[], [5]])
+    expect([a.submit(put('k')), commit(a), a.tick(1000)].map(sentToReader)).toEqual([[], [], [5]])
   })
 
-  it('gets a computed value at once', () => {
+  it('gets a computed value as soon as it is committed', () => {
     const a = startWithReader()
     a.receive('b', LEASE)
-    expect(sentToReader(a.receive('b', submit({ request: 2, lease: 1 })))).toEqual([5])
+    expect([a.receive('b', submit({ request: 2, lease: 1 })), commit(a)].map(sentToReader)).toEqual([[], [5]])
   })
 
   it('gets a value at once when it asks for that value', () => {
@@ -327,12 +326,21 @@ it('a leader that steps down stops its snapshots, and forgets the owners of valu
   expect(state()).toEqual([true, false])
 })
 
-it('a leader ignores the writes and lease requests of a node that does not follow it', () => {
-  const a = open.startLeader()
+it('a leader ignores the writes and lease requests of another store', () => {
+  const a = startLeader()
   const { last } = a.replica.log
-  open.greet(a, 'x')
+  a.receive('x', hello('x', { storeId: 'other' }))
   const sent = [...a.receive('x', submit({ client: 'x#1' })), ...a.receive('x', LEASE)]
   expect([sent, a.replica.log.last]).toEqual([[], last])
+})
+
+it('a leader keeps the requests that a follower sent just before its copy changed', () => {
+  const a = startCandidate()
+  a.receive('c', vote('2a'))
+  a.receive('b', submit())
+  a.receive('b', hello('b', { ids: ['b', 'inherited'] }))
+  for (const index of [3, 5]) a.receive('b', appended(index, a.now))
+  expect(a.replica.table.outcome('b#1', 1)).toBeDefined()
 })
 
 it('a consistent read on the leader asks the followers at once, rather than with the next heartbeat', () => {
@@ -343,7 +351,7 @@ it('a consistent read on the leader asks the followers at once, rather than with
 
 it('a follower whose message can wait does not hold up the others', () => {
   const a = startLeader({ lag: 5000 })
-  a.receive('x', hello('x', ['a', 'b', 'c']))
+  a.receive('x', hello('x'))
   a.receive('x', appended(4, a.now))
   // The node with the latest request is served first.
   a.receive('x', submit({ client: 'x#1' }))
@@ -355,13 +363,23 @@ it('a follower whose message can wait does not hold up the others', () => {
   ).toEqual(['b', 'c'])
 })
 
-it('without members, one write to all nodes in a turn makes every follower reply', () => {
-  const a = open.startEmptyLeader(['b', 'c', 'd', 'e'], { durable: false })
-  // The first request after a change of followers is acknowledged by all of them in any case.
-  a.submit(put('first'))
-  for (const peer of a.replica.nodes) open.acknowledge(a, peer)
-  a.replica.requests.submit(2, put('x'), { durability: 'all' })
-  expect(only('append', a.submit(put('y'))).map(({ canWait }) => canWait)).toEqual([false, false, false, false])
+it('without members, one write to all nodes in a turn makes a learner reply too', () => {
+  const a = startLeader({ voters: ['a', 'b', 'c'] })
+  a.receive('x', hello('x'))
+  a.receive('x', appended(4, a.now))
+  a.replica.requests.submit(1, put('x'), { durability: 'all' })
+  a.submit(put('y'))
+  a.receive('c', appended(5, a.now))
+  commit(a)
+  expect(a.outcomes).toEqual(['2 settled'])
+  expect(a.actions).toContainEqual(
+    expect.objectContaining({
+      to: 'x',
+      message: expect.objectContaining({ canWait: false, entries: [expect.anything()] }),
+    }),
+  )
+  a.receive('x', appended(6, a.now))
+  expect(a.outcomes).toEqual(['2 settled', '1 settled'])
 })
 
 it('a leader that may not accept writes has no housekeeping to do, so it lets its event loop rest', () => {
@@ -369,7 +387,7 @@ it('a leader that may not accept writes has no housekeeping to do, so it lets it
   const a = startVoter({ loader: ['c'], cache })
   const written = entries('1b:4').map((entry) => ({ ...entry, operation: put('k') }))
   a.receive('b', append('1b', '1b:3', { entries: written, commitIndex: 4 }))
-  a.tick(12_000)
+  a.wait(6000)
   for (const preVote of [true, false]) a.receive('b', vote('2a', { preVote }))
   expect([a.replica.log.last, a.replica.busy]).toEqual([at('2a:5'), false])
 })

@@ -82,9 +82,9 @@ it('nothing is handed to a failed disk, not even a vote', () => {
   persistence.fail('failed')
   persistence.saveMeta(() => expect.unreachable())
   persistence.replaced(takeSnapshot, [], 8)
-  expect([saves, persistence.hasSaved]).toEqual([[], false])
+  expect(saves).toEqual([])
   persistence.renew(takeSnapshot, [], 8)
-  expect([saves.length, persistence.hasSaved]).toEqual([1, true])
+  expect(saves).toHaveLength(1)
 })
 
 it('without a disk, everything counts as saved at once', () => {
@@ -98,4 +98,26 @@ it('without a disk, everything counts as saved at once', () => {
   expect([votes, [5, 5].map((last) => persistence.saveLog(last, () => []))]).toEqual([['vote'], [true, false]])
   persistence.replaced(takeSnapshot, [], 8)
   expect(persistence.savedIndex).toBe(8)
+})
+
+it('a stopped disk is handed nothing and has no faults, until it is started and has caught up', () => {
+  const saves: unknown[] = []
+  const persistence = new Persistence(
+    true,
+    () => ({}) as ReplicaMeta,
+    (save) => saves.push(save),
+  )
+  persistence.stop()
+  persistence.fail('failed')
+  persistence.saveMeta(() => expect.unreachable())
+  persistence.saveLog(5, () => [])
+  persistence.renew(takeSnapshot, [], 8)
+  persistence.resume([], 8)
+  expect([saves, persistence.disk]).toEqual([[], 'unused'])
+
+  persistence.start()
+  persistence.resume([], 8)
+  expect(persistence.disk).toBe('unused')
+  persistence.saved(1)
+  expect([persistence.disk, persistence.savedIndex]).toEqual(['working', 8])
 })

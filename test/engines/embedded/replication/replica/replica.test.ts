@@ -1,19 +1,15 @@
 import { describe, expect, it } from 'vitest'
-import { ephemeralLifetime, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import {
   type LeaseRequest,
   type LeaseVerdict,
   MAX_TERM_JUMP,
 } from '../../../../../src/engines/embedded/replication/log/messages.ts'
-import { sizeRecord } from '../../../../../src/engines/embedded/replication/log/side-size.ts'
 import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
-import { type DrivenNode, startNode, startFollower as startOpenFollower } from '../open/driven-node.ts'
-import { append, appended, at, entries, put, snapshot } from '../peer-messages.ts'
-import { type DrivenVoter, hello, startLeader, startVoter } from '../raft/driven-voter.ts'
-
-const MEMBERS = ['a', 'b', 'c']
+import { append, appended, at, entries, hello, put, snapshot } from '../peer-messages.ts'
+import { type DrivenVoter, startLeader, startVoter } from '../raft/driven-voter.ts'
 
 function startFollower(...options: Parameters<typeof startVoter>): DrivenVoter {
   const a = startVoter(...options)
@@ -24,7 +20,7 @@ function startFollower(...options: Parameters<typeof startVoter>): DrivenVoter {
 describe('a replica', () => {
   it.each([
     ['has said goodbye', { kind: 'bye' } as const],
-    ['has incompatible options', hello('b', ['x', 'y', 'z'])],
+    ['has incompatible options', hello('b', { loader: ['x'] })],
     ['has sent an impossible term', append(`${MAX_TERM_JUMP + 2}b`, '1b:3')],
   ])('ignores a peer that %s', (_name, message) => {
     const a = startFollower()
@@ -35,7 +31,7 @@ describe('a replica', () => {
 
   it('treats a hello from a new process of its leader as the loss of that leader', () => {
     const a = startFollower()
-    a.receive('b', { ...hello('b', MEMBERS), client: 'b#2' })
+    a.receive('b', { ...hello('b'), client: 'b#2' })
     expect([a.replica.leader, a.replica.isConnected('b')]).toEqual([undefined, true])
   })
 
@@ -64,7 +60,7 @@ describe('a replica', () => {
     a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
     expect(a.replica.backlogBytes).toBeLessThan(Number.POSITIVE_INFINITY)
     a.replica.saveBacklog()
-    expect(a.flush().at(-1)).toMatchObject({ recovered: true, matchIndex: 4 })
+    expect(a.flush().at(-1)).toMatchObject({ isStoring: true, matchIndex: 4 })
     expect(a.actions).toContainEqual(
       expect.objectContaining({ kind: 'save', state: undefined, entries: entries('1b:4') }),
     )
@@ -199,11 +195,11 @@ describe('a lease request', () => {
 describe('a replica reports', () => {
   it('a peer with other options, and answers nothing', () => {
     const a = startFollower()
-    expect(a.receive('x', { ...hello('x', ['x']), wantsReply: true })).toEqual([])
+    expect(a.receive('x', { ...hello('x', { loader: ['x'] }), wantsReply: true })).toEqual([])
     expect(a.actions.at(-1)).toMatchObject({
       kind: 'incompatible',
       peer: 'x',
-      reason: expect.stringContaining('members'),
+      reason: expect.stringContaining('`loader`'),
     })
   })
 
@@ -217,10 +213,6 @@ describe('a replica reports', () => {
       { kind: 'leader', name: undefined, lost },
       { kind: 'leader', name: 'c', lost },
     ])
-  })
-
-  it('only another node as its last leader', () => {
-    expect([startFollower(), startLeader()].map(({ replica }) => replica.lastLeader)).toEqual(['b', undefined])
   })
 
   it('the node from which a change came', () => {
@@ -244,17 +236,6 @@ describe('a replica reports', () => {
     const a = startFollower()
     a.replica.close()
     expect(only('bye', a.flush())).toMatchObject([{ to: 'b' }, { to: 'c' }])
-  })
-
-  it('a merge as a gap in its log, but not a size record', () => {
-    const a = startFollower()
-    const merge: Operation = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] }
-    const gaps = [sizeRecord({ nodes: 2, stored: at('1b:1') }), merge].map((operation, i) => {
-      const added = entries(`1b:${i + 4}`).map((it) => ({ ...it, operation }))
-      a.receive('b', append('1b', `1b:${i + 3}`, { entries: added, commitIndex: i + 4 }))
-      return a.replica.logGaps
-    })
-    expect(gaps).toEqual([0, 1])
   })
 })
 
@@ -304,37 +285,22 @@ it.each<[string, (replica: DrivenVoter['replica'], now: number) => void]>([
   expect(replica.now).toBe(100)
 })
 
-describe('a `local` write on a follower without members', () => {
-  function applyOwnWrite(a: DrivenNode) {
-    const own = entries('1b:4').map((it) => ({ ...it, client: 'a#1', request: 1, operation: put('k') }))
-    return a.receive('b', append('1b', '1b:3', { entries: own, commitIndex: 3 }))
-  }
+it('a `local` write is acknowledged once it is committed, which makes room for the next write in the same turn', () => {
+  const a = startFollower({ limits: { requests: 2, requestBytes: 1 << 20, leases: 1 } })
+  for (const key of ['k', 'next']) a.submit(put(key), { durability: 'local' })
+  const own = entries('1b:4').map((it) => ({ ...it, client: 'a#1', request: 1, operation: put('k') }))
+  a.receive('b', append('1b', '1b:3', { entries: own, commitIndex: 3 }))
+  expect(a.outcomes).toEqual([])
 
-  it.each([
-    ['is acknowledged once it is applied', false, ['1 settled']],
-    ['waits for a majority if the disk has failed', true, []],
-  ])('%s', (_name, hasFailed, outcomes) => {
-    const a = startOpenFollower()
-    a.submit(put('k'), { durability: 'local' })
-    if (hasFailed) a.failDisk()
-    applyOwnWrite(a)
-    expect(a.outcomes).toEqual(outcomes)
-  })
-
-  it('makes room for the next write in the same turn', () => {
-    const a = startOpenFollower({ limits: { requests: 2, requestBytes: 1 << 20, leases: 1 } })
-    a.isDiskSlow = true
-    for (const key of ['k', 'next']) a.submit(put(key), { durability: 'local' })
-    expect(only('submit', applyOwnWrite(a))).toMatchObject([{ requests: [{ request: 2 }] }])
-  })
+  const sent = a.receive('b', append('1b', '1b:4', { commitIndex: 4 }))
+  expect([a.outcomes, only('submit', sent)]).toMatchObject([['1 settled'], [{ requests: [{ request: 2 }] }]])
 })
 
 it('a late save does not end a disk fault, and a second fault is not announced again', () => {
-  for (const a of [startFollower(), startOpenFollower()]) {
-    a.failDisk()
-    a.replica.saved(1, a.now)
-    expect([a.flush(), a.failDisk()]).toEqual([[], []])
-  }
+  const a = startFollower()
+  a.failDisk()
+  a.replica.saved(1, a.now)
+  expect([a.flush(), a.failDisk()]).toEqual([[], []])
 })
 
 it('a lease that ends while there is no leader is not reported to anyone', () => {
@@ -355,7 +321,7 @@ it('a lease that ends while there is no leader is not reported to anyone', () =>
 })
 
 it('a write fails with the reason if no node in the `loader` option is connected', () => {
-  const a = startNode({ loader: ['x', 'y'] })
+  const a = startVoter({ voters: ['a', 'b', 'c'], loader: ['x', 'y'] })
   a.wait(2000)
   a.submit(put('k'))
   expect(a.actions.at(-1)).toMatchObject({
@@ -366,25 +332,13 @@ it('a write fails with the reason if no node in the `loader` option is connected
 
 it('a hello is answered only on request, and the answer asks for none', () => {
   const a = startFollower()
-  const answers = [false, true].map((wantsReply) =>
-    only('hello', a.receive('c', { ...hello('c', MEMBERS), wantsReply })),
-  )
+  const answers = [false, true].map((wantsReply) => only('hello', a.receive('c', { ...hello('c'), wantsReply })))
   expect(answers).toMatchObject([[], [{ wantsReply: false }]])
 })
 
 it('a leader starts replicating to the new process of a follower', () => {
   const a = startLeader()
-  expect(only('append', a.receive('c', { ...hello('c', MEMBERS), client: 'c#2' }))).toMatchObject([{ to: 'c' }])
-})
-
-const MERGE: Operation = { kind: 'merge', writes: [], discarded: [], vector: [at('1x:7')], sessions: [] }
-
-it.each([
-  ['a merge', append('1b', '1b:3', { entries: entries('1b:4').map((it) => ({ ...it, operation: MERGE })) })],
-  ['a snapshot', snapshot('1b', '1b:9', { joinId: 1, last: { vector: [at('1b:9'), at('1x:7')], sessions: [] } })],
-])('a replica without members remembers which writes its side had seen before %s', (_name, message) => {
-  const a = startOpenFollower()
-  a.receive('b', message)
-  a.replica.sendHistory('c', [])
-  expect(only('merge-history', a.flush())).toContainEqual(expect.objectContaining({ vector: [{ ...at('1b:3') }] }))
+  expect(only('append', a.receive('c', { ...hello('c'), client: 'c#2' }))).toContainEqual(
+    expect.objectContaining({ to: 'c', entries: [], canWait: false }),
+  )
 })

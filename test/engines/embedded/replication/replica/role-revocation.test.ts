@@ -9,15 +9,12 @@ const TIMING = { heartbeat: 1000, lease: 5000 }
 const DELAY_MS = revocationDelayMs(TIMING)
 const ROLE = `${ROLE_PREFIX}mailer\0b#1`
 
-/** The leader `a` of a store with members, in which `b` owns these keys. `b` was last in contact at time 0. */
+/** The leader `a` of a store in which `b` owns these keys. `b` was last in contact at time 0. */
 function lead(keys: readonly string[], hasMetOwner = true) {
-  const owners = new EphemeralOwners(ownerId('a#1'), TIMING.lease)
-  owners.protectRoles({ self: 'a', ...TIMING })
+  const owners = new EphemeralOwners(ownerId('a#1'), TIMING)
   if (hasMetOwner) owners.connected('b', 'b#1', 0)
-  owners.logReceived(0)
   owners.lead(
     keys.map((key) => [key, { key, version: at('1a:5'), owner: ownerId('b#1') } as StoredEntry]),
-    undefined,
     0,
   )
 
@@ -38,24 +35,17 @@ it('a disconnected node loses its locks at once, but a role only when it must ha
   expect([removedAt(0), removedAt(DELAY_MS - 1), removedAt(DELAY_MS)]).toEqual([['lock'], [], [ROLE]])
 })
 
-it.each([
-  ['has exited', (owners: EphemeralOwners) => owners.exited('b#1')],
-  ['has restarted', (owners: EphemeralOwners) => owners.connected('b', 'b#2', 0)],
-])('a role is revoked at once if its holder %s', (_name, prove) => {
-  const { owners, removedAt } = lead([ROLE])
-  owners.disconnected('b')
-  owners.connected('c', 'c#1', 0)
-  expect(removedAt(0)).toEqual([])
-  prove(owners)
-  expect(removedAt(0)).toEqual([ROLE])
-})
-
-it('a holder that the leader has never met keeps its role longer, unless a later incarnation of its node connects', () => {
-  const { owners, removedAt } = lead([ROLE], false)
-  expect(removedAt(TIMING.lease)).toEqual([])
-  owners.connected('b', 'b#2', TIMING.lease)
-  expect(removedAt(TIMING.lease)).toEqual([ROLE])
-})
+it.each([true, false])(
+  'a role is revoked at once if its holder has exited, but not if its name is reused (the leader has met it: %s)',
+  (hasMetOwner) => {
+    const { owners, removedAt } = lead([ROLE], hasMetOwner)
+    owners.disconnected('b')
+    owners.connected('b', 'b#2', 0)
+    expect(removedAt(TIMING.lease)).toEqual([])
+    owners.exited('b#1')
+    expect(removedAt(TIMING.lease)).toEqual([ROLE])
+  },
+)
 
 it('a holder that is starting may be unresponsive for as long as it stays connected', () => {
   const startup = startupKey(toFencingToken(at('1a:5')))

@@ -19,11 +19,11 @@ function setUp() {
     send: (_to, message) => void ('step' in message && replies.push(`${message.id} ${message.step.kind}`)),
   })
   const compare = (step: CompareStep, id = 1) => {
-    receiver.compareReceived('b', { kind: 'compare', term: term('1b'), joinId: 0, id, step }, false)
+    receiver.compareReceived('b', { kind: 'compare', term: term('1b'), id, step }, false)
     receiver.advance()
     return replies.splice(0)
   }
-  const start = (isForMerge = false) => compare({ kind: 'start', vector: [], seed: 0, isForMerge })
+  const start = () => compare({ kind: 'start', vector: [], seed: 0 })
   const complete = () => {
     start()
     compare({ kind: 'sketch-request', capacity: 16 })
@@ -44,17 +44,14 @@ it('a transfer lasts from the first part to the last, or until it is dropped', (
   expect(receiver.partReceived('b', snapshot('1b', '1b:9', { index: 1 }))).toBeUndefined()
 })
 
-it.each([false, true])(
-  'a comparison replaces a snapshot, and is a transfer unless it is for a merge (%s)',
-  (isForMerge) => {
-    const { receiver, start } = setUp()
-    receiver.partReceived('b', FIRST_PART)
-    expect(start(isForMerge)).toEqual(['1 accept', '1 counted'])
-    expect([receiver.entries, receiver.isReceiving]).toEqual([undefined, !isForMerge])
-    receiver.drop()
-    expect(receiver.comparison).toBeUndefined()
-  },
-)
+it('a comparison replaces a snapshot, and is a transfer too', () => {
+  const { receiver, start } = setUp()
+  receiver.partReceived('b', FIRST_PART)
+  expect(start()).toEqual(['1 accept', '1 counted'])
+  expect([receiver.entries, receiver.isReceiving]).toEqual([undefined, true])
+  receiver.drop()
+  expect(receiver.comparison).toBeUndefined()
+})
 
 it('a step of an unknown comparison is answered with its end, unless it is the end itself', () => {
   const { receiver, compare, start } = setUp()

@@ -12,14 +12,13 @@ import { randomRuns } from '../../../../support/random-runs.ts'
 import { put } from '../peer-messages.ts'
 
 const KEYS = ['a', 'b', 'c']
-const reader = { read: () => ({ value: 1, shared: true }) }
+const reader = { read: () => 1 }
 
 it('shows the values and fences that the table will have, however much of the log is applied', () => {
   for (const random of randomRuns(15)) {
     const table: Table = new Table(reader, {
       change: ({ previous, entry }) => speculative.changed(previous, entry),
       replaced() {},
-      conflict() {},
     })
     const speculative = new SpeculativeTable(table)
     const future = Table.detached(reader, undefined)

@@ -2,11 +2,9 @@ import { expect, it } from 'vitest'
 import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
 import { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
 import { Driver, OPTIONS, only } from '../driver.ts'
-import { startJoining } from '../open/driven-node.ts'
-import { append, at, entries, snapshot, term } from '../peer-messages.ts'
-import { type DrivenVoter, hello, startVoter, vote } from '../raft/driven-voter.ts'
+import { append, at, entries, hello, STORE_ID, snapshot, term, voter } from '../peer-messages.ts'
+import { type DrivenVoter, startVoter, vote } from '../raft/driven-voter.ts'
 
-const META = { currentTerm: term('1b'), incarnation: 1, incarnations: [], recovered: true }
 const MEMBERS = ['a', 'b', 'c']
 
 function stored(key: string, version: string, bytes: Uint8Array | number = Buffer.of(1)): StoredEntry {
@@ -15,12 +13,15 @@ function stored(key: string, version: string, bytes: Uint8Array | number = Buffe
 
 /** Starts a member whose disk has a snapshot, and no log. */
 function startFrom(self: string, lastIncluded: string, values: StoredEntry[]): DrivenVoter {
-  const options = { self, client: `${self}#1`, members: MEMBERS, minComparedBytes: 0, mergeBatchSize: 1 }
+  const options = { self, client: `${self}#1`, members: MEMBERS, minComparedBytes: 0, comparedPerTurn: 1 }
   const driver = new Driver(new VoterReplica({ ...OPTIONS, ...options }))
   const entries = new Map(values.map((entry) => [entry.key, entry]))
-  const state = { lastIncluded: at(lastIncluded), entries, vector: [at(lastIncluded)], sessions: [] }
-  driver.replica.restore({ meta: META, state, entries: [] })
-  for (const peer of MEMBERS) if (peer !== self) driver.receive(peer, hello(peer, MEMBERS))
+  const configuration = { sets: [MEMBERS.map((name) => voter(name))], isFixed: true }
+  const header = { configuration, lastPersistent: at(lastIncluded) }
+  const state = { lastIncluded: at(lastIncluded), entries, vector: [at(lastIncluded)], sessions: [], header }
+  const copy = { storeId: STORE_ID, replaces: [], ids: [self], client: '' }
+  driver.replica.restore({ meta: { currentTerm: term('1b'), copy }, state, entries: [] })
+  for (const peer of MEMBERS) if (peer !== self) driver.receive(peer, hello(peer))
   driver.tick(0)
   return driver
 }
@@ -81,21 +82,6 @@ it('an incoming snapshot counts as the largest table once it has outgrown the cu
   expect([...sizes, a.replica.largestTable.bytes]).toEqual([100, 120, 100])
 })
 
-it.each([
-  ['a snapshot, while the directory still matches it', 'snapshot', false, true],
-  ['no snapshot, once something has been saved', 'snapshot', true, false],
-  ['no differences, which need it', 'differences', false, false],
-] as const)('a large table is released for %s', (_name, kind, hasSaved, isReleased) => {
-  const a = startJoining()
-  a.replica.table.load({ ...a.replica.table.state(), entries: new Map([['k', stored('k', '1b:3', 8 * 2 ** 20)]]) })
-  a.replica.outdated.reload = () => {}
-  if (hasSaved) a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
-  a.receive('b', { ...snapshot('1b', '1b:9', { joinId: 1, last: undefined }), kind })
-  expect(a.replica.outdated.isReleased).toBe(isReleased)
-  a.receive('b', { ...snapshot('1b', '1b:9', { joinId: 1, index: 1 }), kind })
-  expect(a.replica.outdated.isReleased).toBe(false)
-})
-
 it('a disk needs the full state once the log has been trimmed beyond what it has', () => {
   const a = startVoter({ bounds: { entries: 1, bytes: 1 << 20 } })
   a.failDisk()
@@ -107,12 +93,4 @@ it('a disk that has never saved an entry needs the full state', () => {
   const a = new Driver(new VoterReplica({ ...OPTIONS, members: MEMBERS }))
   a.failDisk()
   expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
-})
-
-it('a joining node without members agrees to compare its table', () => {
-  const a = startJoining()
-  a.replica.table.load({ ...a.replica.table.state(), entries: new Map([['k', stored('k', '1b:3')]]) })
-  const step = { kind: 'start', vector: [], seed: 0, isForMerge: false } as const
-  const [reply] = only('compare-reply', a.receive('b', { kind: 'compare', term: term('1b'), joinId: 1, id: 1, step }))
-  expect(reply?.step.kind).toBe('accept')
 })

@@ -1,0 +1,156 @@
+import { createInterface } from 'node:readline'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
+import { errorMessage, TsunagiError } from '../base/errors.ts'
+import { isCliNode } from '../base/node-name.ts'
+import { printable } from '../base/terminal-text.ts'
+import { FOUNDING } from '../engines/embedded/founding/messages.ts'
+import { COPIES, type CopyReport, RECOVER } from '../engines/embedded/founding/recovery.ts'
+import { atom, tuple } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
+import type { LocalNode } from '../node/local-node.ts'
+import { StoreError } from '../store/engine/store-error.ts'
+import { Version } from '../store/engine/version.ts'
+import { type CliNodeOptions, withCliNode } from './cli-node.ts'
+import { report } from './output.ts'
+import { UsageError } from './usage-error.ts'
+
+const POLL_MS = 50
+
+interface RecoverOptions extends CliNodeOptions {
+  /** Default: every store that has no loader. */
+  readonly store?: string
+  readonly yes?: boolean
+}
+
+interface Copy extends CopyReport {
+  readonly node: string
+}
+
+/** Implements `tsunagi store recover`. It checks every store before it changes any. */
+export async function recover(target: string, options: RecoverOptions): Promise<void> {
+  const { store: only, timeout, yes } = options
+  const run = async (cliNode: LocalNode, node: string): Promise<void> => {
+    const plan = async (): Promise<Copy[]> =>
+      selectStores(await fetchCopies(cliNode, node, timeout), node, only).map(chooseSource)
+
+    const sources = await plan()
+    if (!yes) {
+      await confirm(sources)
+      if (!isDeepStrictEqual(await plan(), sources)) throw changedError()
+    }
+    for (const source of sources) {
+      await recoverFrom(cliNode, source, timeout)
+      const { store, missing, isComplete } = source
+      const result = { store, node: source.node, isEmpty: isEmpty(source), missing, mayHaveLostWrites: !isComplete }
+      report(options, result, `recovered ${describe(source)}`)
+    }
+  }
+  await withCliNode(target, options, run, { mesh: true })
+}
+
+/** @throws UsageError unless the operator agrees */
+async function confirm(sources: readonly Copy[]): Promise<void> {
+  const { stderr: output, stdin: input } = process
+  const plan = sources.map((source) => `This would recover ${describe(source)}.`).join('\n')
+  if (!input.isTTY) throw new UsageError(plan, 'If the missing nodes are gone for good, add --yes.')
+
+  output.write(`${plan}\nAre the missing nodes gone for good? [y/N] `)
+  let answer = ''
+  for await (answer of createInterface({ input })) break
+  if (!/^y(es)?$/i.test(answer.trim())) throw new UsageError('nothing was changed', 'Start the missing nodes instead.')
+}
+
+/** Asks a node, and all that share a store with it, directly or not. Any of them may have the latest log. */
+async function fetchCopies(cliNode: LocalNode, first: string, timeout: number): Promise<Copy[]> {
+  const nodes = new Set([first])
+  const copies: Copy[] = []
+  for (const node of nodes) {
+    const found = await askCopies(cliNode, node, timeout).catch((cause: unknown) => {
+      const message = `${node} may have the latest writes, but does not answer: ${errorMessage(cause)}`
+      throw new StoreError('ERR_NO_QUORUM', `${message}. Make it reachable, or stop it`, { cause })
+    })
+    copies.push(...found)
+    for (const peer of found.flatMap(({ peers }) => peers)) if (!isCliNode(peer)) nodes.add(peer)
+  }
+  return copies
+}
+
+async function askCopies(cliNode: LocalNode, node: string, timeout: number): Promise<Copy[]> {
+  await cliNode.connect(node, { timeout })
+  if (!internalsOf(cliNode).isOurs(atom(node))) return []
+  const json = await cliNode.call({ name: FOUNDING.name, node }, COPIES, { timeout })
+  return (JSON.parse(String(json)) as CopyReport[]).map((copy) => ({ ...copy, node }))
+}
+
+/** Returns the copies of each store that needs a recovery. */
+function selectStores(copies: readonly Copy[], node: string, only: string | undefined): Copy[][] {
+  const chosen = copies.filter(({ store }) => only === undefined || store === only)
+  if (chosen.length === 0) {
+    throw new TsunagiError('ERR_NOPROC', `${node} has no replicated store${only === undefined ? '' : ` named ${only}`}`)
+  }
+
+  const names = new Set(chosen.map(({ store }) => store))
+  const stores = Array.from(names, (name) => chosen.filter(({ store }) => store === name))
+  const leaderless = stores.filter((group) => group.every(({ leader }) => leader === undefined))
+  if (leaderless.length > 0) return leaderless
+
+  const leaders = new Set(
+    chosen.flatMap(({ leader, store }) => (leader === undefined ? [] : `${leader} leads ${store}`)),
+  )
+  throw new TsunagiError('ERR_UNSUPPORTED', `there is nothing to recover: ${[...leaders].join(', ')}`)
+}
+
+/** Returns the copy with the latest log. @throws StoreError if continuing it would drop a write that is within reach */
+function chooseSource(copies: readonly Copy[]): Copy {
+  const refusal = (reason: string): string => `cannot recover ${copies[0]?.store}: ${reason}`
+  const isReplaced = ({ storeId = '' }: Copy): boolean => copies.some(({ replaces }) => replaces.includes(storeId))
+  const current = copies.filter((copy) => !copy.isSplit && !isReplaced(copy))
+  const withData = current.filter((copy) => !isEmpty(copy))
+  if (current.length === 0 || new Set(withData.map(({ storeId }) => storeId)).size > 1) {
+    const nodes = (current.length === 0 ? copies : withData).map(({ node }) => node).join(', ')
+    const remedy = 'Export the directories, and keep only those of one history'
+    throw new StoreError('ERR_STORE_SPLIT', refusal(`it has more than one history, on ${nodes}. ${remedy}`))
+  }
+
+  const blocked = current.find(({ obstacle }) => obstacle !== undefined)
+  if (blocked) throw new StoreError('ERR_NO_QUORUM', refusal(`on ${blocked.node}, ${blocked.obstacle}`))
+
+  const byLog = (a: Copy, b: Copy): number => lastOf(b).compare(lastOf(a)) || Number(!b.defect) - Number(!a.defect)
+  const [latest] = current.toSorted(byLog) as [Copy]
+  if (latest.defect === undefined) return { ...latest, isComplete: current.some(({ isComplete }) => isComplete) }
+  throw new StoreError('ERR_NO_QUORUM', refusal(`${latest.node} has the latest log, but ${latest.defect}`))
+}
+
+/** Resolves once the new store is saved, and has a leader. */
+async function recoverFrom(cliNode: LocalNode, { last, node, store }: Copy, timeout: number): Promise<void> {
+  const answer = await cliNode.call({ name: FOUNDING.name, node }, tuple(RECOVER, store, last), { timeout })
+  if (answer !== atom('ok')) throw changedError()
+
+  for (const end = performance.now() + timeout; performance.now() < end; await sleep(POLL_MS)) {
+    const copies = await askCopies(cliNode, node, timeout)
+    if (copies.some((copy) => copy.store === store && copy.leader !== undefined)) return
+  }
+  throw new TsunagiError('ERR_TIMEOUT', `${node} is still saving the recovered ${store}`)
+}
+
+function changedError(): StoreError {
+  return new StoreError('ERR_NO_QUORUM', 'a store has changed since this command looked at it. Run it again')
+}
+
+function describe(source: Copy): string {
+  const { isComplete, missing, node, store } = source
+  if (isEmpty(source)) return printable(`${store} as an empty store on ${node}, because no reachable node has its data`)
+
+  const without = missing.length === 0 ? '' : `, without ${missing.join(', ')}`
+  const outcome = isComplete ? 'No acknowledged write is lost' : 'The latest acknowledged writes may be lost'
+  return printable(`${store} from the log of ${node}${without}. ${outcome}`)
+}
+
+function lastOf({ last }: Copy): Version {
+  return Version.parse(last) as Version
+}
+
+function isEmpty(copy: Copy): boolean {
+  return lastOf(copy).sequence === 0
+}

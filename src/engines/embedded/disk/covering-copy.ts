@@ -1,0 +1,145 @@
+// Finds the folder that has every write of the others, without changing any file.
+import { join } from 'node:path'
+import { SET_ASIDE_PREFIX } from '../../../store/engine/service-keys.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import type { ValueReader } from '../../../store/engine/stored-entry.ts'
+import { compareTerms, NO_VERSION, type Version } from '../../../store/engine/version.ts'
+import type { ReplicaMeta, Saved } from '../replication/log/actions.ts'
+import type { VersionVector } from '../replication/log/log.ts'
+import { isSizeKey } from '../replication/log/size-records.ts'
+import { summarize } from '../replication/raft/histories.ts'
+import type { Steps } from '../sliced-task.ts'
+import { type DirectoryContents, readDirectory, readLastVersion } from './disk-reader.ts'
+import { FIRST_FOLDER, type Folder } from './folders.ts'
+import { DamagedError } from './records.ts'
+
+/** The folder that has every write, or else the latest one. */
+export interface CoveringCopy {
+  readonly path: string
+  readonly contents: DirectoryContents
+  /** The folders with writes that this one lacks. */
+  readonly rivals: readonly string[]
+}
+
+interface Summary {
+  readonly path: string
+  readonly copy: ReplicaMeta['copy']
+  readonly vector: VersionVector
+  readonly lastPersistent: Version
+}
+
+/** Sorts folders by their last entries, latest first. Those of 1.x come after the others. */
+export function* sortByLastEntry(
+  folders: readonly Folder[],
+  reader: ValueReader,
+): Steps<(Folder & { last: Version })[]> {
+  const found: (Folder & { last: Version })[] = []
+  for (const folder of folders) {
+    const last = folders.length > 1 ? yield* readLastVersion(folder.path, reader) : undefined
+    found.push({ ...folder, last: last ?? NO_VERSION })
+  }
+  return found.sort(
+    (a, b) => Number(a.storeId === undefined) - Number(b.storeId === undefined) || b.last.compare(a.last),
+  )
+}
+
+/** Keeps one folder in memory at a time. Returns undefined if none has a readable table or log. */
+export function* findCoveringCopy(folders: readonly Folder[], reader: ValueReader): Steps<CoveringCopy | undefined> {
+  const summaries: Summary[] = []
+  let read: Omit<CoveringCopy, 'rivals'> | undefined
+  for (const { path, last, storeId } of yield* sortByLastEntry(folders, reader)) {
+    // Usually the latest folder covers all others, and their last entries prove it.
+    if (summaries.some(({ copy, vector }) => supersedes(copy, storeId) || vector.covers(last))) continue
+    read = undefined
+    const contents = yield* readUnlessDamaged(path, reader)
+    if (contents?.saved === undefined) continue
+    const { saved } = contents
+    summaries.push({ path, copy: saved.meta.copy, ...summarize(saved) })
+    read = { path, contents }
+  }
+
+  const rivalsOf = ({ copy, vector }: Summary): Summary[] =>
+    summaries.filter((other) => !supersedes(copy, other.copy?.storeId) && !vector.mayCover(other.lastPersistent))
+  const chosen = summaries.find((summary) => rivalsOf(summary).length === 0) ?? summaries[0]
+  if (chosen === undefined) return undefined
+
+  const { path } = chosen
+  if (read?.path !== path) read = undefined
+  const contents = read?.contents ?? (yield* readDirectory(path, { reader, isLogCommitted: true }))
+  return { path, contents, rivals: rivalsOf(chosen).map((rival) => rival.path) }
+}
+
+/** Within one store, the later log has every committed entry. A recovery overrides the store that it replaces. */
+function supersedes(copy: ReplicaMeta['copy'], storeId: string | undefined): boolean {
+  return storeId !== undefined && (copy?.storeId === storeId || copy?.replaces.includes(storeId) === true)
+}
+
+function* readUnlessDamaged(path: string, reader: ValueReader): Steps<DirectoryContents | undefined> {
+  try {
+    return yield* readDirectory(path, { reader, isLogCommitted: true })
+  } catch (error) {
+    if (error instanceof DamagedError) return undefined
+    throw error
+  }
+}
+
+/**
+ * Whether a leader of 1.x stopped in the middle of a merge, so that the data has only some of the other side's writes. A
+ * merge of an earlier term does not count, because 1.x has served its result since.
+ */
+export function hasUnfinishedMerge(saved: Saved): boolean {
+  const { entries, meta } = saved
+  if (meta.copy !== undefined) return false
+  if (hasSetAsideChanges(saved)) return true
+
+  const last = entries.at(-1)?.version
+  if (last === undefined) return false
+
+  for (const { operation, version } of entries.toReversed()) {
+    if (compareTerms(version, last) !== 0) break
+    // Only the last operation of a merge has a vector.
+    if (operation.kind === 'merge' && !isSizeKey(operation.writes[0]?.key ?? '')) return operation.vector.length === 0
+  }
+  return false
+}
+
+/** Whether a service had yet to merge the other side's changes, such as its jobs. Only 1.x can apply them. */
+function hasSetAsideChanges({ entries, state }: Saved): boolean {
+  const keys = new Set<string>()
+  for (const key of state?.entries.keys() ?? []) if (key.startsWith(SET_ASIDE_PREFIX)) keys.add(key)
+
+  for (const { operation } of entries) {
+    if (operation.kind !== 'write' && operation.kind !== 'merge') continue
+    for (const write of operation.writes) {
+      if (write.key.startsWith(SET_ASIDE_PREFIX)) keys[write.bytes === undefined ? 'delete' : 'add'](write.key)
+    }
+  }
+  return keys.size > 0
+}
+
+/** The command that exports one folder, without the others of its directory. */
+export function exportCommand(store: string, directory: string, path: string): string {
+  return `\`tsunagi store export file:${path === directory ? join(path, FIRST_FOLDER) : path} FILE --store ${store}\``
+}
+
+/** @param paths the folders that have diverged, or the one that has an unfinished merge */
+export function describeSplit(paths: readonly string[]): string {
+  return paths.length > 1
+    ? `${paths.join(' and ')} have diverged, so each has writes that another lacks`
+    : `${paths[0]} has an unfinished merge, so it has only some of another node's writes. To keep them all, run every ` +
+        'node on 1.1.0 again, with its services and queues, until the merge is over'
+}
+
+/** Tells the operator how to continue from one of the folders. */
+export function splitRemedy(store: string, directory: string, paths: readonly string[]): string {
+  const exports = paths.map((path) => exportCommand(store, directory, path)).join(' or ')
+  return (
+    `Nothing in ${directory} was changed. Stop its processes, export the data with ${exports}, and move ${directory} ` +
+    `away. To continue from that data, do the same on the other nodes, and run \`tsunagi store import file:${directory} FILE\``
+  )
+}
+
+/** The error for folders that only the operator can choose from. */
+export function divergedError(store: string, directory: string, paths: readonly string[]): StoreError {
+  return new StoreError('ERR_STORE_SPLIT', `${describeSplit(paths)}. ${splitRemedy(store, directory, paths)}`)
+}

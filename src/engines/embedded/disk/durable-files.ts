@@ -1,0 +1,47 @@
+import { type FileHandle, open } from 'node:fs/promises'
+
+export async function writeAll(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
+  for (let at = 0; at < bytes.length; ) at += (await file.write(bytes, at)).bytesWritten
+  if (flushes) await file.datasync()
+}
+
+export async function truncateFile(path: string, length: number): Promise<void> {
+  const file = await open(path, 'r+')
+  try {
+    await file.truncate(length)
+    await file.sync()
+  } finally {
+    await file.close()
+  }
+}
+
+export function ignoring(...codes: string[]): (error: NodeJS.ErrnoException) => undefined {
+  return (error) => {
+    if (!codes.includes(error.code ?? '')) throw error
+  }
+}
+
+/** Makes new file names survive a crash. Windows cannot do this, and does not need it. */
+export async function syncDirectory(directory: string): Promise<void> {
+  try {
+    const handle = await open(directory, 'r')
+    try {
+      await handle.sync()
+    } finally {
+      await handle.close()
+    }
+  } catch (error) {
+    // Some network file systems cannot do it either.
+    if (process.platform !== 'win32' && (error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
+  }
+}
+
+/** Writes a small file, or appends to it. */
+export async function writeText(path: string, flag: 'w' | 'a', text: string, flushes: boolean): Promise<void> {
+  const file = await open(path, flag)
+  try {
+    await writeAll(file, Buffer.from(text), flushes)
+  } finally {
+    await file.close()
+  }
+}

@@ -1,0 +1,65 @@
+// How stores tell their peers that their process is ending, even if the application never calls `leave()`. Each event has
+// one listener for all stores, because Node.js warns about more than ten.
+import { systemClock } from '../../base/clock.ts'
+
+/** The longest that a process without a SIGTERM handler of its own outlives the signal. */
+const RESIGN_TIMEOUT_MS = 1000
+
+/** A store that is open. */
+export interface ExitingStore {
+  /** Closes the replica for good, and says `bye`. A process can survive its `exit` event, so the order matters. */
+  closeNow(): void
+  /** Writes the store's last messages to the sockets. No asynchronous work runs after the `exit` event. */
+  flushLinks(): void
+}
+
+/** Gives up a store's vote, and resolves when another node has it, or none can take it. */
+type Resign = () => Promise<void>
+
+const openStores = new Set<ExitingStore>()
+const voters = new Set<Resign>()
+
+function closeStores(): void {
+  for (const store of openStores) store.closeNow()
+}
+
+function flushLinks(): void {
+  for (const store of openStores) store.flushLinks()
+}
+
+/** Closes a store in the process's `exit` event, until the returned function is called. */
+export function closeOnExit(store: ExitingStore): () => void {
+  if (openStores.size === 0) process.prependListener('exit', closeStores).on('exit', flushLinks)
+  openStores.add(store)
+  return () => {
+    if (openStores.delete(store) && openStores.size === 0) process.off('exit', closeStores).off('exit', flushLinks)
+  }
+}
+
+function resignAll(): void {
+  // This listener runs first, so the application's `once` listeners are still registered.
+  const isHandled = process.listenerCount('SIGTERM') > 0
+  const resigned = Promise.all(Array.from(voters, (resign) => resign()))
+  voters.clear()
+  if (isHandled) return
+
+  const raise = (): void => {
+    timer.cancel()
+    if (!hasRaised) process.kill(process.pid, 'SIGTERM')
+    hasRaised = true
+  }
+  let hasRaised = false
+  const timer = systemClock.after(RESIGN_TIMEOUT_MS, raise, { keepAlive: true })
+  void resigned.then(raise)
+}
+
+/**
+ * Sets whether a store resigns on SIGTERM. Without that, a container that never calls `leave()` would take its vote with
+ * it, and its successor in another container could not prove that it has exited.
+ */
+export function resignOnSigterm(resign: Resign, isNeeded: boolean): void {
+  if (voters.has(resign) === isNeeded) return
+  if (isNeeded && voters.size === 0) process.prependOnceListener('SIGTERM', resignAll)
+  voters[isNeeded ? 'add' : 'delete'](resign)
+  if (voters.size === 0) process.off('SIGTERM', resignAll)
+}

@@ -1,0 +1,95 @@
+/** @module-tag long */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, expect, it } from 'vitest'
+import { openObservatory } from '../../src/observe/index.ts'
+import { Cluster } from '../support/cluster.ts'
+import { runCommand } from './support.ts'
+
+let cluster: Cluster
+let root: string
+
+beforeEach(async () => {
+  cluster = await Cluster.create()
+  root = mkdtempSync(join(tmpdir(), 'tsunagi-status-'))
+})
+
+afterEach(async () => {
+  await cluster[Symbol.asyncDispose]()
+  rmSync(root, { recursive: true, force: true })
+})
+
+async function start(name, ...peers) {
+  const node = await cluster.start(name, { connectTo: peers.map((peer) => `${peer}@127.0.0.1`) })
+  return { node, store: node.store({ directory: join(root, name) }) }
+}
+
+const status = (node, ...args) => runCommand(['status', node.name, '--timeout', '30000', ...args], cluster)
+
+/** Checks that the dashboard and the command have the problem, and returns it. */
+async function expectProblem(node, expected) {
+  const observatory = openObservatory(node)
+  const stop = observatory.follow(() => {}, ['overview'])
+  const problem = expect.objectContaining({ level: 'alarm', item: 'tsunagi_store', ...expected })
+  await expect.poll(() => observatory.section('overview').verdict.problems, { timeout: 40_000 }).toContainEqual(problem)
+  stop()
+
+  const { code, text } = await status(node, '--json')
+  const { problems } = JSON.parse(text)
+  expect([code, problems]).toEqual([1, expect.arrayContaining([problem])])
+  return problems.find(({ kind }) => kind === expected.kind)
+}
+
+it('names the missing voter of a store without a quorum, and a command that recovers it', async () => {
+  const a = await start('a')
+  await a.store.put('key', 1)
+  const b = await start('b', 'a')
+  await b.store.ready()
+  await a.node.leave()
+  await b.node.leave()
+
+  const { node, store } = await start('a')
+  const { command } = await expectProblem(node, {
+    kind: 'store',
+    text: 'store tsunagi_store is not accepting writes: there is no quorum without b@127.0.0.1',
+    advice: 'Start them with their directories. If they are gone for good, run `tsunagi store recover`.',
+    command: 'tsunagi store recover a@127.0.0.1 --store tsunagi_store',
+  })
+
+  const { code, text } = await runCommand([...command.split(' ').slice(1), '--yes'], cluster)
+  expect(code, text).toBe(0)
+  expect(await store.get('key', { consistent: true })).toBe(1)
+  expect(await status(node)).toMatchObject({ code: 0 })
+}, 120_000)
+
+it('names the node that keeps a store from being founded', async () => {
+  await cluster.start('other', { cookie: 'another' })
+  const { node } = await start('a', 'other')
+  await expectProblem(node, {
+    kind: 'store',
+    reason: expect.stringMatching(/^it cannot be created, because another node may have it: .*other@127.0.0.1/),
+    advice: expect.stringMatching(/repair the connection.*gone for good, run `tsunagi store recover` once\.$/),
+  })
+}, 120_000)
+
+it('names a split copy and its directory, and does not blame the store of the other node', async () => {
+  const a = await start('a')
+  await a.store.put('first', 1)
+  const b = await start('b')
+  await b.store.put('second', 2)
+  await b.node.connect(a.node.name)
+
+  const { advice } = await expectProblem(a.node, {
+    kind: 'split-copy',
+    what: 'store tsunagi_store on b is split',
+    reason: expect.stringContaining('a@127.0.0.1'),
+    nodes: [b.node.name],
+    advice: expect.stringMatching(/tsunagi store export file:.*tsunagi store import file:.* FILE`\.$/),
+  })
+  expect(advice).toContain(`move ${join(root, 'b')}`)
+
+  const { text } = await status(b.node)
+  expect(text).toContain(advice)
+  expect(text).not.toContain('is not accepting writes')
+}, 120_000)

@@ -1,0 +1,99 @@
+/** @module-tag long */
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { Cluster } from '../support/cluster.ts'
+import { runCommand } from './support.ts'
+
+let cluster: Cluster
+let root: string
+
+beforeEach(async () => {
+  cluster = await Cluster.create()
+  root = mkdtempSync(join(tmpdir(), 'tsunagi-recover-'))
+})
+
+afterEach(async () => {
+  await cluster[Symbol.asyncDispose]()
+  rmSync(root, { recursive: true, force: true })
+})
+
+const NAMES = ['a', 'b', 'c', 'd', 'e']
+
+async function start(name: string, peers: readonly string[], folder = name) {
+  const connectTo = peers.filter((peer) => peer !== name).map((peer) => `${peer}@127.0.0.1`)
+  const node = await cluster.start(name, { connectTo })
+  const members = NAMES.map((member) => `${member}@127.0.0.1`)
+  return { node, store: node.store({ directory: join(root, folder), members }) }
+}
+
+/** Leaves five directories. Only those of a, b and c have the second write. */
+async function writeAndStop() {
+  const [a, b, c, d, e] = await Promise.all(NAMES.map((name) => start(name, NAMES)))
+  await a.store.put('first', 1, { durability: 'all', timeout: 30_000 })
+  await Promise.all([d.node.close(), e.node.close()])
+  await a.store.put('second', 2)
+  await Promise.all([a, b, c].map(({ node }) => node.close()))
+}
+
+function recover(name: string, ...args: string[]) {
+  return runCommand(['store', 'recover', `${name}@127.0.0.1`, '--yes', ...args], cluster)
+}
+
+describe('tsunagi store recover', () => {
+  it('continues from the latest reachable log, and takes the missing voters back as learners', async () => {
+    await writeAndStop()
+    const [c, d] = await Promise.all([start('c', ['d']), start('d', ['c'])])
+    await expect(d.store.put('third', 3)).rejects.toThrow(/without a@.*b@.*e@.*tsunagi store recover/)
+
+    const unconfirmed = await runCommand(['store', 'recover', d.node.name], cluster)
+    expect(unconfirmed).toMatchObject({ code: 2, text: expect.stringMatching(/would recover tsunagi_store.*--yes/s) })
+    expect(await recover('d')).toMatchObject({
+      code: 0,
+      text: expect.stringMatching(/^recovered tsunagi_store from the log of c@127.0.0.1, without a@.* may be lost$/),
+    })
+    await d.store.put('third', 3)
+    expect(await Promise.all(['first', 'second'].map((key) => d.store.get(key)))).toEqual([1, 2])
+
+    const a = await start('a', ['c', 'd'])
+    expect(await a.store.get('third', { consistent: true })).toBe(3)
+    expect(await recover('a')).toMatchObject({ code: 1, text: expect.stringContaining('there is nothing to recover') })
+    expect(await c.store.get('third')).toBe(3)
+  }, 90_000)
+
+  it('stops a returning voter that has a write which the recovery lacked, and keeps its files', async () => {
+    await writeAndStop()
+    const d = await start('d', [])
+    expect(await recover('d', '--json')).toMatchObject({ code: 0 })
+    await d.store.put('third', 3)
+
+    const a = await start('a', ['d'])
+    await expect(a.store.ready()).rejects.toMatchObject({ code: 'ERR_STORE_SPLIT' })
+    await expect(a.store.get('second')).rejects.toMatchObject({ code: 'ERR_STORE_SPLIT' })
+    expect([await d.store.get('second'), await d.store.get('third')]).toEqual([undefined, 3])
+    await a.node.close()
+
+    const file = join(root, 'a.jsonl')
+    const exported = await runCommand(['store', 'export', `file:${join(root, 'a')}`, file], cluster)
+    expect(exported).toMatchObject({ code: 0, text: expect.stringContaining('exported 2 keys') })
+  }, 90_000)
+
+  it('founds an empty store if a listed node rejects the cookie', async () => {
+    await cluster.start('other', { cookie: 'another' })
+    const node = await cluster.start('a', { connectTo: ['other@127.0.0.1'] })
+    const store = node.store({ directory: join(root, 'a') })
+    const { code, text } = await recover('a', '--json')
+    expect([code, JSON.parse(text)]).toMatchObject([0, { store: 'tsunagi_store', node: node.name, isEmpty: true }])
+    await store.put('key', 1)
+  }, 60_000)
+
+  it('names a store that the node does not have', async () => {
+    const node = await cluster.start('a')
+    await node.store().ready()
+    expect(await recover('a', '--store', 'prices')).toMatchObject({
+      code: 1,
+      text: expect.stringContaining('has no replicated store named prices'),
+    })
+  })
+})

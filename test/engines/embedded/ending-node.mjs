@@ -1,0 +1,35 @@
+// A node with a store, which runs the commands on its standard input: `node ending-node.mjs NAME EPMD_PORT DIRECTORY [PEER]`
+// Each process pretends to have its own host, as in a container, so that no peer can ask the system whether it has exited.
+import { syncBuiltinESMExports } from 'node:module'
+import os from 'node:os'
+import { createInterface } from 'node:readline'
+
+const [name, port, directory, peer] = process.argv.slice(2)
+os.hostname = () => name
+syncBuiltinESMExports()
+const { startNode } = await import('../../../dist/index.js')
+
+const node = await startNode({ name, cookie: 'c', epmd: { port: Number(port) }, connectTo: peer ?? [] })
+const store = node.store({ directory, sync: false })
+await store.ready({ timeout: 60_000 })
+
+const print = (line) => process.stdout.write(`${line}\n`)
+const commands = {
+  put: (key, timeout) =>
+    store.put(key, 1, { timeout: Number(timeout) }).then(
+      () => [...store.keys()].sort().join(),
+      ({ code }) => code,
+    ),
+  exit: () => process.exit(3),
+  throw: () =>
+    void setImmediate(() => {
+      throw new Error('unhandled')
+    }),
+  handle: () => void process.on('SIGTERM', () => print('got SIGTERM')),
+  loader: () => store.status.loader,
+}
+print('ready')
+for await (const line of createInterface(process.stdin)) {
+  const [command, ...args] = line.split(' ')
+  print(`> ${await commands[command](...args)}`)
+}

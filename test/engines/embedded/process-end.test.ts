@@ -1,0 +1,107 @@
+/**
+ * @module-tag slow
+ * @module-tag build
+ */
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
+import { Worker } from 'node:worker_threads'
+import { describe, expect, it, onTestFinished } from 'vitest'
+import { startNodeProcess } from '../../support/child.ts'
+import { Cluster } from '../../support/cluster.ts'
+import type { OsProcess } from '../../support/os-process.ts'
+import { freePort } from '../../support/otp.ts'
+
+const PROGRAM = fileURLToPath(new URL('./ending-node.mjs', import.meta.url))
+const WAIT = { timeout: 30_000 }
+
+function createRoot(): string {
+  const root = mkdtempSync(join(tmpdir(), 'tsunagi-end-'))
+  onTestFinished(() => rmSync(root, { recursive: true }))
+  return root
+}
+
+async function ask(child: OsProcess, command: string): Promise<string> {
+  const from = child.output.length
+  child.writeLine(command)
+  return (await child.waitForOutput(/^> /, { ...WAIT, from })).slice(2)
+}
+
+/** Starts two voters that cannot see each other's process, and returns the one with this role first. */
+async function startPair(role: 'loader' | 'follower'): Promise<[ending: OsProcess, staying: OsProcess]> {
+  const [root, port] = [createRoot(), await freePort()]
+  const start = async (alive: string, ...peer: string[]) => {
+    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), ...peer])
+    onTestFinished(() => child[Symbol.asyncDispose]())
+    await child.waitForOutput(/^ready/, WAIT)
+    return child
+  }
+  const [a, b] = [await start('a'), await start('b', 'a@127.0.0.1')]
+  expect([await ask(b, 'put before 30000'), await ask(b, 'loader')]).toEqual(['before', 'a@127.0.0.1'])
+  return role === 'loader' ? [a, b] : [b, a]
+}
+
+describe.each(['loader', 'follower'] as const)('if the %s of two voters', (role) => {
+  it.each([
+    ['exit', 3],
+    ['throw', 1],
+  ])('ends by `%s`, the other continues', async (command, code) => {
+    const [ending, staying] = await startPair(role)
+    ending.writeLine(command)
+    expect(await ending.exited).toEqual({ code, signal: null })
+    expect(await ask(staying, 'put after 20000')).toBe('after,before')
+  })
+
+  it('gets SIGTERM, it gives up its vote, and then dies of that signal', async () => {
+    const [ending, staying] = await startPair(role)
+    ending.kill('SIGTERM')
+    expect(await ending.exited).toEqual({ code: null, signal: 'SIGTERM' })
+    expect(await ask(staying, 'put after 20000')).toBe('after,before')
+  })
+})
+
+it('a voter with a SIGTERM handler of its own gives up its vote, keeps working, and sees the signal once', async () => {
+  const [ending, staying] = await startPair('loader')
+  await ask(ending, 'handle')
+  ending.kill('SIGTERM')
+  await expect.poll(() => ask(ending, 'loader'), WAIT).toBe('b@127.0.0.1')
+  expect(await ask(ending, 'put during 20000')).toBe('before,during')
+  expect(ending.output.filter((line) => line === 'got SIGTERM')).toHaveLength(1)
+
+  ending.kill('SIGKILL')
+  await ending.exited
+  expect(await ask(staying, 'put after 20000')).toBe('after,before,during')
+})
+
+it('if one of two voters is killed without proof, the other accepts no write', async () => {
+  const [ending, staying] = await startPair('follower')
+  ending.kill('SIGKILL')
+  await ending.exited
+  expect(await ask(staying, 'put after 3000')).toMatch(/^ERR_/)
+})
+
+it.for(['exits', 'is terminated'])(
+  'if the other voter is a worker thread that %s, a node continues',
+  async (end, { skip }) => {
+    skip(end === 'is terminated' && process.platform !== 'linux', 'only Linux shows whether a thread has exited')
+    const root = createRoot()
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    const store = a.store({ directory: join(root, 'a'), sync: false })
+    await store.put('before', 1, WAIT)
+
+    const node = { name: 'b@127.0.0.1', cookie: cluster.cookie, epmd: { port: cluster.epmdPort }, connectTo: a.name }
+    const workerData = { node, store: { directory: join(root, 'b'), sync: false } }
+    const worker = new Worker(new URL('./ending-worker.mjs', import.meta.url), { workerData, execArgv: [] })
+    onTestFinished(async () => void (await worker.terminate()))
+    await once(worker, 'message')
+
+    if (end === 'exits') worker.postMessage('exit')
+    else void worker.terminate()
+    await once(worker, 'exit')
+    await store.put('after', 1, { timeout: 20_000 })
+    expect([...store.keys()]).toEqual(['before', 'after'])
+  },
+)

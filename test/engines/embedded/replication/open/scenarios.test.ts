@@ -1,3 +1,0 @@
-import { testScenarios } from '../scenario.ts'
-
-testScenarios(import.meta.url)

@@ -1,0 +1,149 @@
+import fc from 'fast-check'
+import { describe, expect, it } from 'vitest'
+import type { Saved } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import { NO_VERSION, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import type { Hello } from '../../../../../src/engines/embedded/replication/log/messages.ts'
+import { mustYield, type Side, summarize } from '../../../../../src/engines/embedded/replication/raft/histories.ts'
+import '../../../../support/seed.ts'
+import { only } from '../driver.ts'
+import { append, at, entries, hello, put, STORE_ID, snapshot, term, voter } from '../peer-messages.ts'
+import { type DrivenVoter, startVoter } from './driven-voter.ts'
+
+const side = (storeId: string | undefined, more: Partial<Side> = {}): Side => ({
+  ...{ storeId, replaces: [], hasPersistentWrites: true, since: 0, leader: `leader of ${storeId}` },
+  ...more,
+})
+const EMPTY = { hasPersistentWrites: false }
+const withOperation = (version: string, operation: Operation) => entries(version).map((it) => ({ ...it, operation }))
+
+describe('of two histories', () => {
+  it.each<[string, Side, Side]>([
+    ['is from 1.x', side(undefined), side('s', { ...EMPTY, since: 9 })],
+    ['has been replaced', side('s'), side('t', { ...EMPTY, since: 9, replaces: ['u', 's'] })],
+    ['has no persistent writes', side('s', EMPTY), side('t', { since: 9 })],
+    ['has the higher id, if neither has any', side('t', EMPTY), side('s', { ...EMPTY, since: 9 })],
+    ['started later', side('s', { since: 9 }), side('t')],
+    ['has the higher leader, if a directory was cloned', side('s', { leader: 'b' }), side('s', { leader: 'a' })],
+  ])('the one yields that %s', (_name, loser, winner) => {
+    expect([mustYield(loser, winner), mustYield(winner, loser)]).toEqual([true, false])
+  })
+
+  it('exactly one yields', () => {
+    const sideOf = (leader: string) =>
+      fc.record({
+        storeId: fc.constantFrom('s', 't'),
+        replaces: fc.subarray(['u']),
+        hasPersistentWrites: fc.boolean(),
+        since: fc.nat(1),
+        leader: fc.constant(leader),
+      })
+    fc.assert(fc.property(sideOf('a'), sideOf('b'), (a, b) => void expect(mustYield(a, b)).toBe(!mustYield(b, a))))
+  })
+})
+
+describe("a directory's summary", () => {
+  const meta = { currentTerm: term('2b') }
+  const state = { lastIncluded: at('1a:5'), entries: new Map(), vector: [at('1a:5')], sessions: [] }
+  const header = { configuration: { sets: [[voter('a')]], isFixed: false }, lastPersistent: at('1a:2') }
+
+  it('counts writes that are not known to be committed', () => {
+    const log = [...entries('2b:6'), ...withOperation('2b:7', put('k')), ...entries('2b:8')]
+    const { vector, ...positions } = summarize({ meta, state: { ...state, header }, entries: log, commitIndex: 6 })
+    expect(positions).toEqual({ committed: at('2b:6'), lastPersistent: at('2b:7'), last: at('2b:8') })
+    expect(['1a:5', '2b:8', '1a:6'].map((it) => vector.covers(at(it)))).toEqual([true, true, false])
+  })
+
+  it.each<[string, Saved['state'], unknown]>([
+    ['its table, if the log has none', { ...state, header }, at('1a:2')],
+    ['the end of a table from 1.x, which does not record it', state, at('1a:5')],
+    ['nowhere, if it is empty', undefined, NO_VERSION],
+  ])('takes the last persistent write from %s', (_name, table, expected) => {
+    expect(summarize({ meta, state: table, entries: [] }).lastPersistent).toEqual(expected)
+  })
+
+  it('includes what a merge of 1.x has brought', () => {
+    const merge: Operation = { kind: 'merge', writes: [], discarded: [], vector: [at('1c:9')], sessions: [] }
+    expect(summarize({ meta, state, entries: withOperation('2b:6', merge) }).vector.covers(at('1c:9'))).toBe(true)
+  })
+})
+
+describe('a copy that meets another history', () => {
+  /** The leader of an older store, which has persistent writes. */
+  const rival = (more: Partial<Hello> = {}) =>
+    hello('x', {
+      ...{ storeId: 'other', isLeader: true, committed: at('1x:9'), lastPersistent: at('1x:9') },
+      history: { vector: [at('1x:9')], since: -1 },
+      ...more,
+    })
+  const verdicts = ({ actions }: DrivenVoter) =>
+    actions.flatMap(({ kind }) => (kind === 'yielded' || kind === 'split' ? kind : []))
+
+  /** Its last entry is a write, which it does not know to be committed. */
+  function startWriter(...options: Parameters<typeof startVoter>): DrivenVoter {
+    const a = startVoter(...options)
+    a.receive('b', append('1b', '1b:3', { entries: withOperation('1b:4', put('k')) }))
+    return a
+  }
+
+  it('joins it as a new copy if that loses nothing, and accepts even a shorter snapshot', () => {
+    const a = startVoter()
+    a.receive('x', rival())
+    expect([verdicts(a), a.replica.storeId, a.replica.copyIds.includes('a')]).toEqual([['yielded'], 'other', false])
+
+    a.receive('x', rival({ history: undefined }))
+    a.receive('x', snapshot('1x', '1x:1'))
+    expect(a.replica.table.lastApplied).toEqual(at('1x:1'))
+  })
+
+  it('stops if it may have a write that the other lacks, and saves nothing more', () => {
+    const a = startWriter()
+    a.actions.length = 0
+    a.receive('x', rival())
+    a.submit(put('later'))
+    expect([verdicts(a), a.outcomes, a.replica.nodes]).toEqual([['split'], ['1 ERR_STORE_SPLIT'], []])
+    expect([a.wait(10_000), a.actions.filter(({ kind }) => kind === 'save')]).toEqual([[], []])
+  })
+
+  it('joins a recovery that has all of its writes', () => {
+    const a = startWriter()
+    a.receive('x', rival({ replaces: [STORE_ID], history: { vector: [at('1b:4'), at('2x:9')], since: 9 } }))
+    expect(verdicts(a)).toEqual(['yielded'])
+  })
+
+  it('gives up its writes if it is a cache', () => {
+    const a = startWriter({ cache: { maxEntries: 9, maxBytes: 999, isExempt: () => false } })
+    a.receive('x', rival())
+    expect(verdicts(a)).toEqual(['yielded'])
+  })
+
+  it.each<[string, Partial<Hello>]>([
+    ['does not lead it', { isLeader: false }],
+    ['has started later', { history: { vector: [at('1x:9')], since: 9 } }],
+    ['has no persistent writes', { lastPersistent: NO_VERSION }],
+  ])('only sends its own history to a node that %s', (_name, more) => {
+    const a = startWriter()
+    expect(a.receive('x', rival(more))).toMatchObject([{ kind: 'hello', history: { vector: [{ sequence: 2 }] } }])
+    expect([verdicts(a), a.replica.nodes]).toEqual([[], ['b', 'c']])
+  })
+
+  it('does not replicate with a node of its own store whose commit position is not in its history', () => {
+    const a = startVoter()
+    a.receive('c', hello('c', { committed: at('1c:2') }))
+    expect(a.replica.nodes).toEqual(['b'])
+  })
+
+  it('does not follow a leader that lacks one of its committed entries', () => {
+    const a = startVoter()
+    const sent = a.receive('c', append('2c', '1b:1', { termStart: 2, commitIndex: 2, entries: entries('2c:2') }))
+    expect([only('appended', sent), a.replica.nodes, a.replica.log.last]).toEqual([[], ['b'], at('1b:3')])
+  })
+})
+
+it.each([
+  ['gives up its vote if the other opened it first', 1, false],
+  ['keeps its vote otherwise', 9, true],
+])('a node that meets a clone of its directory %s', (_name, openedAt, hasVote) => {
+  const a = startVoter({ openedAt: 5 })
+  a.receive('x', hello('x', { ids: ['a'], openedAt }))
+  expect(a.replica.hasVote).toBe(hasVote)
+})

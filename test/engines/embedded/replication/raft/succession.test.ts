@@ -1,0 +1,121 @@
+import { describe, expect, it } from 'vitest'
+import { describeVoters } from '../../simulation/notation.ts'
+import { only } from '../driver.ts'
+import { appended, hello, put } from '../peer-messages.ts'
+import { type DrivenVoter, startLeader } from './driven-voter.ts'
+
+const THREE = { voters: ['a', 'b', 'c'] }
+
+const votersOf = ({ replica }: DrivenVoter) => describeVoters(replica).replace('voters=', '')
+/** Each of these followers acknowledges the log as it is at first. */
+const acknowledge = (a: DrivenVoter, peers: string, index = a.replica.log.last.sequence) =>
+  Array.from(peers).flatMap((peer) => a.receive(peer, appended(index, a.now)))
+const successors = (sent: ReturnType<DrivenVoter['flush']>) => only('timeout-now', sent).map(({ to }) => to)
+
+function withLearner(a: DrivenVoter, more: Parameters<typeof hello>[1] = {}): DrivenVoter {
+  a.receive('x', hello('x', more))
+  acknowledge(a, 'x')
+  return a
+}
+
+describe('a change of voters', () => {
+  it('takes two entries, and the second waits for a quorum of both sets', () => {
+    const a = withLearner(startLeader(THREE))
+    a.disconnect('c')
+    acknowledge(a, 'x')
+    expect(votersOf(a)).toBe('a,b,c->a,b,x')
+    acknowledge(a, 'b')
+    expect(votersOf(a)).toBe('a,b,x')
+  })
+
+  it('starts only when the previous one is committed', () => {
+    const a = startLeader({ voters: ['a', 'b'] })
+    withLearner(a)
+    acknowledge(a, 'b')
+    a.disconnect('x')
+    expect([votersOf(a), a.replica.log.last.sequence]).toEqual(['a,b,x', 6])
+    acknowledge(a, 'b')
+    expect(votersOf(a)).toBe('a,b,x->a,b')
+  })
+
+  it('promotes a learner only once it has stored what was committed when it arrived', () => {
+    const a = startLeader({ voters: ['a', 'b'] })
+    a.receive('x', hello('x'))
+    acknowledge(a, 'x', 3)
+    a.receive('x', appended(4, a.now, { isStoring: false }))
+    a.tick(1)
+    expect(votersOf(a)).toBe('a,b')
+    acknowledge(a, 'x')
+    expect(votersOf(a)).toBe('a,b->a,b,x')
+  })
+
+  it('removes a voter that has been silent for a lease, but not one that only lags', () => {
+    const [silent, lagging] = [startLeader(THREE), startLeader(THREE)]
+    for (const a of [silent, lagging]) a.submit(put('k'))
+    silent.wait(4750, () => acknowledge(silent, 'b'))
+    expect(votersOf(silent)).toBe('a,b,c')
+    silent.wait(1000, () => acknowledge(silent, 'b'))
+    lagging.wait(6000, () => [acknowledge(lagging, 'b'), acknowledge(lagging, 'c', 4)])
+    expect([votersOf(silent), votersOf(lagging)]).toEqual(['a,b', 'a,b,c'])
+  })
+
+  it('removes a voter whose disk has failed, which ends its part in a pair too', () => {
+    const a = startLeader({ voters: ['a', 'b'] })
+    a.receive('b', hello('b', { incarnation: 1, isEligible: false }))
+    a.submit(put('k'))
+    expect([votersOf(a), a.outcomes]).toEqual(['a', ['1 settled']])
+  })
+})
+
+describe('a leader that resigns', () => {
+  function resign(a: DrivenVoter) {
+    a.replica.resign()
+    return a.flush()
+  }
+
+  it('leads until its removal is committed, without counting itself in the new set', () => {
+    const a = startLeader(THREE)
+    resign(a)
+    acknowledge(a, 'b')
+    expect(votersOf(a)).toBe('a,b,c->b,c')
+    acknowledge(a, 'c')
+    expect([votersOf(a), successors(acknowledge(a, 'b')), a.replica.isHandingOver]).toEqual(['b,c', [], true])
+    expect([successors(acknowledge(a, 'c')).length, a.replica.isHandingOver]).toEqual([1, false])
+  })
+
+  it('holds requests until its successor has the whole log', () => {
+    const a = startLeader()
+    a.submit(put('before'))
+    expect(successors(resign(a))).toEqual([])
+    a.submit(put('during'))
+    expect([successors(acknowledge(a, 'b')), a.replica.log.last.sequence]).toEqual([['b'], 5])
+  })
+
+  it('lets requests through again if its successor has not caught up within a heartbeat', () => {
+    const a = startLeader()
+    a.submit(put('before'))
+    resign(a)
+    a.submit(put('during'))
+    a.wait(750)
+    expect(a.replica.log.last.sequence).toBe(5)
+    a.wait(250)
+    expect(a.replica.log.last.sequence).toBe(6)
+  })
+
+  it('does not hand over to a node that is leaving too', () => {
+    const a = startLeader()
+    a.receive('b', hello('b', { isLeaving: true }))
+    expect(successors(resign(a))).toEqual(['c'])
+  })
+
+  it('stays if it is the only connected loader', () => {
+    expect(successors(resign(startLeader({ loader: ['a'] })))).toEqual([])
+  })
+})
+
+it('a leader hands over to a preferred loader once that has caught up, even if it has no vote', () => {
+  const loader = ['x', 'a']
+  const a = startLeader({ ...THREE, loader })
+  expect(successors(a.receive('x', hello('x', { loader })))).toEqual([])
+  expect([successors(acknowledge(a, 'x')), votersOf(a)]).toEqual([['x'], 'a,b,c'])
+})
