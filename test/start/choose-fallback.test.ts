@@ -7,6 +7,7 @@ import { foundingOf } from '../../src/engines/embedded/founding/founding.ts'
 import { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { mesh } from '../../src/store/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
+import { startNodeProcess } from '../support/child.ts'
 import { freePort } from '../support/otp.ts'
 
 let home = ''
@@ -112,12 +113,24 @@ describe('the default directory', () => {
     expect(() => open(node)).toThrow(expect.objectContaining(REFUSAL))
   })
 
-  // Permissions do not apply to root.
-  test.skipIf(process.getuid?.() === 0)('fails if it exists but is read-only', async () => {
-    const node = await start(NAMED)
-    mkdirSync(state('api/orders'), { recursive: true })
-    chmodSync(state('api/orders'), 0o500)
-    expect(() => open(node)).toThrow(expect.objectContaining(REFUSAL))
+  test('fails if it exists but is read-only', async () => {
+    mkdirSync(state('shop/orders'), { recursive: true })
+    chmodSync(state('shop/orders'), 0o555)
+    chmodSync(home, 0o755)
+    const program = `
+      import { startNode } from '${new URL('../../dist/index.js', import.meta.url)}'
+      const node = await startNode({ name: 'shop@127.0.0.1', cookie: 'c', listen: false, epmd: false })
+      // Permissions do not apply to root.
+      if (process.getuid() === 0) process.setuid('nobody')
+      try {
+        node.store({ name: 'orders' })
+      } catch (error) {
+        console.log(error.code, error.message)
+      }
+      process.exit()`
+    await using child = startNodeProcess(['--input-type=module', '--eval', program], { env: { HOME: home } })
+    await child.exited
+    expect(child.output.join('\n')).toMatch(/ERR_STORE_DISK.*EACCES.*access.*XDG_STATE_HOME.*TSUNAGI_STORE/)
   })
 })
 

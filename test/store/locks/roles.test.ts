@@ -1,7 +1,6 @@
 /** @module-tag slow */
 import { once } from 'node:events'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { deferred } from '../../../src/base/wait.ts'
 import type { LockHandle, Singleton, Store } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { openStores } from '../stores.ts'
@@ -120,24 +119,20 @@ describe('a lock', () => {
     expect(await b.lock('k', () => 1, { timeout: 0 })).toBe(1)
   })
 
-  it('is released when its holder loses the loader, and the signal reports that once they meet again', async () => {
+  it('survives a brief loss of the connection to the loader', async () => {
     await using cluster = await Cluster.create()
-    const { nodes, stores } = await openStores(cluster, NAMES)
-    const [a, b, c] = stores
-    const held = deferred<AbortSignal>()
-    const holding = b.lock('k', async ({ signal }) => {
-      held.resolve(signal)
-      await aborted(signal)
+    const loader = `${NAMES[0]}@127.0.0.1`
+    const { nodes, stores } = await openStores(cluster, NAMES, { loader })
+    const [, b, c] = stores
+    await b.lock('k', async ({ fence, signal }) => {
+      await nodes[1]?.disconnect(loader)
+      await expect(c.lock('k', () => 1, { timeout: 0 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+      await nodes[1]?.connect(loader)
+      await b.ready()
+      await b.put('fenced', 1, { fence })
+      expect(signal.aborted).toBe(false)
     })
-    const signal = await held.promise
-    const next = c.lock('k', ({ fence }) => fence)
-    await seen(() => expect(a.roles[0]?.waiting).toBe(1))
-    await nodes[1]?.disconnect(nodes[0]?.name as string)
-    expect(await next).toBeGreaterThan(0)
-    // Neither node has to redial after a deliberate disconnect, and a holder that stays apart becomes its own loader.
-    await nodes[1]?.connect(nodes[0]?.name as string)
-    await holding
-    expect(signal.reason).toMatchObject({ code: 'ERR_LOCK_LOST' })
+    expect(await c.lock('k', () => 1)).toBe(1)
   })
 
   it('accepts any valid key as its name, and does not appear among the keys', async () => {

@@ -39,6 +39,14 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
     expect(checkVoters({ seed: 288 }).inherited).toBeGreaterThan(0)
   })
 
+  it('elect a node that an uncommitted configuration has removed, if it has the only complete log', () => {
+    expect(checkVoters({ seed: 1_003_580 }).inherited).toBeGreaterThan(0)
+  })
+
+  it('apply nothing on the strength of a copy that was lost during a freeze', () => {
+    expect(checkVoters({ seed: 1_007_177 }).expired).toBeGreaterThan(0)
+  })
+
   it('keep an inherited vote when a hello of its last holder arrives late', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
     const [heir, last] = [scene.process('a'), scene.process('b')]

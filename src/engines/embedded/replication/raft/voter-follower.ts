@@ -142,7 +142,9 @@ export abstract class VoterFollower extends Voter {
   #followCommit(): void {
     const { commitIndex, commitIfStored = 0 } = this.#leaderCommit
     const match = this.#matchIndex ?? 0
-    const stored = this.counts && this.#isTermSaved ? Math.min(this.persistence.savedIndex, match) : 0
+    // The leader may have counted on a copy that this node has lost since.
+    const completesQuorum = this.counts && this.#isTermSaved && this.voters.includesSelf
+    const stored = completesQuorum ? Math.min(this.persistence.savedIndex, match) : 0
     // As on the leader, entries from earlier terms are committed only through an entry of the current term.
     const own = stored < this.#termStart ? 0 : Math.min(stored, commitIfStored)
     this.commitTo(Math.min(Math.max(commitIndex, own), match))

@@ -70,10 +70,16 @@ export abstract class Voter extends Replica {
     return this.voters.includesSelf && this.counts ? this.currentTerm : undefined
   }
 
-  /** Whether this node has a vote in the latest configuration, or in the latest one that is known to be committed. */
+  /** Whether this node has a vote in the last configuration that is known to be committed, or in any later one. */
   get hasVote(): boolean {
-    const committed = this.table.configuration?.sets.flat() ?? []
-    return this.voters.includesSelf || committed.some(({ copy }) => this.copy.ids.includes(copy))
+    const { copy, log, table, voters } = this
+    const isIn = (configuration: Configuration | undefined): boolean =>
+      configuration?.sets.some((set) => set.some((voter) => copy.ids.includes(voter.copy))) === true
+    if (voters.includesSelf || isIn(table.configuration)) return true
+    if (voters.configuration === table.configuration) return false
+
+    const pending = log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY)
+    return pending.some(({ operation }) => operation.kind === 'configure' && isIn(operation.configuration))
   }
 
   /** Puts a configuration into effect. Without one, applies a change of the peers, the copy or the proofs. */
