@@ -40,7 +40,7 @@ export interface Recoverable {
 
 /** @param obstacle why the node may have data that its replica has not seen */
 export function describeCopy(store: string, replica: VoterReplica, obstacle: string | undefined): CopyReport {
-  const { copy, log, voters } = replica
+  const { copy, lastEntry, voters } = replica
   const isElecting = !replica.needsVotes && replica.holdReason === undefined
   const isInEveryPair = voters.configuration?.sets.every((set) => set.length <= 2 && set.some((it) => copy.is(it)))
   const [ahead] = replica.storeId === undefined ? replica.uncoveredPeers : []
@@ -48,7 +48,7 @@ export function describeCopy(store: string, replica: VoterReplica, obstacle: str
     store,
     storeId: copy.storeId,
     replaces: copy.replaces,
-    last: log.last.toString(),
+    last: lastEntry.toString(),
     leader: replica.knownLeader,
     peers: [...replica.peers.keys(), ...replica.strangers.keys()],
     missing: voters.missing,
@@ -58,7 +58,7 @@ export function describeCopy(store: string, replica: VoterReplica, obstacle: str
     defect:
       replica.diskRefusal?.message ??
       (ahead && `${ahead} has writes from Tsunagi 1.x that it lacks`) ??
-      (copy.mayVote || log.last.sequence > 0 ? undefined : 'it has no data, and does not vote'),
+      (copy.mayVote || lastEntry.sequence > 0 ? undefined : 'it has no data, and does not vote'),
   }
 }
 

@@ -47,6 +47,10 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
     expect(checkVoters({ seed: 1_007_177 }).expired).toBeGreaterThan(0)
   })
 
+  it('keep the writes of a store that was recovered from a copy which had just yielded', () => {
+    expect(checkVoters({ seed: 1_007_509, splits: true }).recovered).toBeGreaterThan(0)
+  })
+
   it('keep an inherited vote when a hello of its last holder arrives late', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
     const [heir, last] = [scene.process('a'), scene.process('b')]

@@ -358,7 +358,7 @@ class VoterSchedule implements SimulationObserver {
       !paused && !diskFailed && replica.split === undefined && replica.isLeaderlessFor(0)
     if (!reachable.every(isHealthy)) return
 
-    const latest = reachable.reduce((a, b) => (b.replica.log.last.compare(a.replica.log.last) > 0 ? b : a))
+    const latest = reachable.reduce((a, b) => (b.replica.lastEntry.compare(a.replica.lastEntry) > 0 ? b : a))
     this.#count('recovered')
     this.#simulation.handle(latest, (now) => latest.replica.recover(now))
   }

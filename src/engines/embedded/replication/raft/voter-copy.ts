@@ -179,6 +179,11 @@ export abstract class VoterCopy extends VoterFollower {
 
   // Two histories
 
+  /** The last entry of this store that this node has. */
+  get lastEntry(): Version {
+    return this.isAbandoned ? NO_VERSION : this.log.last
+  }
+
   get #committed(): Version {
     return this.isAbandoned ? NO_VERSION : this.table.lastApplied
   }
@@ -319,6 +324,8 @@ export abstract class VoterCopy extends VoterFollower {
   recover(now: number): void {
     this.now = now
     const { lease, self } = this.options
+    // If this node has yielded but received nothing since, its old table is all that remains.
+    this.isAbandoned = false
     // Until the other voters have saved the new id, they could complete a quorum of the old store after a restart.
     const participants = [...this.voters.names].filter((name) => name !== self)
     const until = this.now + lease
