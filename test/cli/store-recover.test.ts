@@ -30,7 +30,8 @@ async function start(name: string, peers: readonly string[], folder = name) {
 
 /** Leaves five directories. Only those of a, b and c have the second write. */
 async function writeAndStop() {
-  const [a, b, c, d, e] = await Promise.all(NAMES.map((name) => start(name, NAMES)))
+  const a = await start('a', NAMES)
+  const [b, c, d, e] = await Promise.all(NAMES.slice(1).map((name) => start(name, NAMES)))
   await a.store.put('first', 1, { durability: 'all', timeout: 30_000 })
   await Promise.all([d.node.close(), e.node.close()])
   await a.store.put('second', 2)
@@ -44,7 +45,7 @@ function recover(name: string, ...args: string[]) {
 describe('tsunagi store recover', () => {
   it('continues from the latest reachable log, and takes the missing voters back as learners', async () => {
     await writeAndStop()
-    const [c, d] = await Promise.all([start('c', ['d']), start('d', ['c'])])
+    const [c, d] = [await start('c', ['d']), await start('d', ['c'])]
     await expect(d.store.put('third', 3)).rejects.toThrow(/without a@.*b@.*e@.*tsunagi store recover/)
 
     const unconfirmed = await runCommand(['store', 'recover', d.node.name], cluster)
