@@ -32,6 +32,7 @@ async function start(name: string, peers: readonly string[], folder = name) {
 async function writeAndStop() {
   const a = await start('a', NAMES)
   const [b, c, d, e] = await Promise.all(NAMES.slice(1).map((name) => start(name, NAMES)))
+  await a.store.ready({ nodes: 4, timeout: 30_000 })
   await a.store.put('first', 1, { durability: 'all', timeout: 30_000 })
   await Promise.all([d.node.close(), e.node.close()])
   await a.store.put('second', 2)
