@@ -2,7 +2,7 @@
 // one listener for all stores, because Node.js warns about more than ten.
 import { systemClock } from '../../base/clock.ts'
 
-/** The longest that a process without a SIGTERM handler of its own outlives the signal. */
+/** How long SIGTERM can be delayed if the application has no handler for it. */
 const RESIGN_TIMEOUT_MS = 1000
 
 /** A store that is open. */

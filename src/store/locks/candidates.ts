@@ -20,7 +20,7 @@ export type LossReason =
   | 'frozen'
   /** This node lost its loader and has not found a new one. */
   | 'no-loader'
-  /** The store has continued another history than that of this node's copy. */
+  /** The store's history has diverged from this node's copy. */
   | 'split'
   /** Only in an embedded store: no lease renewal was confirmed in time. */
   | 'unconfirmed'

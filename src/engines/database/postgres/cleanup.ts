@@ -54,7 +54,7 @@ const COPY_STORE_STATE = `${FIND_WATCHERS}
     from tsunagi_stores t where s.store = p_store and t.store = p_store
       and (s.base, s.server_start, s.has_watchers) is distinct from (t.base, t.server_start, is_watched);`
 
-/** Removes the `expired` entries, and those of the `ended` sessions. Sets `found` if it has logged any. */
+/** Removes the `expired` entries, and the `ended` sessions' entries. Sets `found` if it has logged any. */
 const REMOVE_ENTRIES = `${FIND_WATCHERS}
     next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
     with removed as (

@@ -28,7 +28,7 @@ interface Summary {
   readonly lastPersistent: Version
 }
 
-/** Sorts folders by their last entries, latest first. Those of 1.x come after the others. */
+/** Sorts folders by their last entries, latest first. Folders from 1.x come last. */
 export function* sortByLastEntry(
   folders: readonly Folder[],
   reader: ValueReader,

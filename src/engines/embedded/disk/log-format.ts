@@ -126,7 +126,7 @@ const operations: Kinds<Exclude<Operation, Configure>> = {
   }),
 }
 
-/** A write with `isComputed` has a tag of its own. */
+/** A write with `isComputed` has a separate tag. */
 const tagged = union<Operation | { readonly kind: 'computed'; readonly writes: readonly Write[] }>('operation', {
   ...operations,
   configure: (io, given) => ({ kind: 'configure', configuration: io.part(given.configuration, configuration) }),

@@ -29,7 +29,7 @@ const savedCopy: Format<SavedCopy> = (io, given) => ({
   client: io.name(given.client),
 })
 
-/** A `meta` record has a tag of its own if it has a copy, which those of 1.x lack. */
+/** A `meta` record with a copy has a separate tag. Records from 1.x have no copy. */
 const tagged = union<
   RecordContent | { readonly kind: 'copy'; readonly currentTerm: RaftTerm; readonly copy: SavedCopy }
 >(

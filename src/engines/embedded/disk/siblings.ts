@@ -167,7 +167,7 @@ export class Siblings {
     const isTidying = !this.#needsVotes
     this.#tidiedStoreId = isTidying ? storeId : undefined
     await this.#attempt(path, async () => {
-      // Other node names have directories of their own, which matter only if they have the same store.
+      // Other node names have separate directories, which matter only if they have the same store.
       const others =
         isTidying || storeId === undefined ? [] : (this.#context.options.defaultDirectory?.siblings() ?? [])
       const own = folderPaths(path)

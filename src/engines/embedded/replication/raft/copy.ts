@@ -120,7 +120,7 @@ export class Copy {
     return program === profile.program || user === profile.user
   }
 
-  /** A client is unique, so ids need no randomness of their own. */
+  /** A client is unique, so ids need not be random. */
   #newId(): string {
     return `${this.#options.client}/${++this.#lastId}`
   }

@@ -100,7 +100,7 @@ export class Succession {
     return this.#candidates.sort((a, b) => stored(b) - stored(a) || isLeaving(a) - isLeaving(b))[0]
   }
 
-  /** The followers that can lead, the preferred ones first. A loader can, even without a vote of its own. */
+  /** The followers that can lead, the preferred ones first. A loader can, even without a vote. */
   get #candidates(): string[] {
     const { options, voters } = this.#replica
     return [...this.#followers]
