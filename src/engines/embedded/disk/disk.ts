@@ -260,7 +260,9 @@ export class Disk {
       await this.#deleteReplaced()
     }
 
-    if (committed !== undefined && this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES) {
+    // An heir must keep the marks of the directory that it takes over, and saves its metadata before it empties that.
+    const isMarkDue = lastMeta !== undefined || this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES
+    if (committed !== undefined && committed.sequence > 0 && isMarkDue) {
       records.push(commitMark(committed))
       this.#bytesSinceCommitMark = 0
     }

@@ -69,7 +69,8 @@ export function appended(matchIndex: number, sentAt: number, more: Partial<Appen
 }
 
 export function snapshot(inTerm: string, lastIncluded: string, more: Partial<SnapshotPart> = {}): SnapshotPart {
-  const part = { id: 1, index: 0, lastIncluded: at(lastIncluded), entries: [], last: { vector: [], sessions: [] } }
+  const last = { vector: [at('1b:3'), at(lastIncluded)], sessions: [] }
+  const part = { id: 1, index: 0, lastIncluded: at(lastIncluded), entries: [], last }
   return { kind: 'snapshot', term: term(inTerm), ...part, ...more }
 }
 

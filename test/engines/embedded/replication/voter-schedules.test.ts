@@ -33,6 +33,7 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
   it('end with one history after clones and mistaken recoveries, and keep the files of the others', () => {
     const seen = total({ splits: true }, RUNS / 3)
     for (const what of ['yielded', 'split', 'recovered']) expect(seen[what], what).toBeGreaterThan(RUNS / 30)
+    expect(seen['undone by a clone'] ?? 0).toBeLessThan(seen.cloned / 20)
   })
 
   it('inherit a directory although an outdated configuration has a quorum', () => {

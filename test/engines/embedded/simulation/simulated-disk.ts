@@ -3,6 +3,7 @@ import type { ReplicaMeta, Saved } from '../../../../src/engines/embedded/replic
 import { type LogEntry, noTerm } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { Snapshot, TableState } from '../../../../src/engines/embedded/replication/log/snapshot.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
+import type { Version } from '../../../../src/store/engine/version.ts'
 
 const EMPTY_META: ReplicaMeta = { currentTerm: noTerm }
 
@@ -27,6 +28,12 @@ export class SimulatedDisk {
     this.#entries = this.#entries.filter(({ version }) => version.sequence < first)
     this.#entries.push(...save.entries)
     if (save.commits) this.#commitIndex = first + save.entries.length - 1
+  }
+
+  /** As a real disk does now and then, and when the store closes. */
+  markCommitted(version: Version): void {
+    if (this.#entries.some((entry) => entry.version.equals(version)))
+      this.#commitIndex = Math.max(this.#commitIndex, version.sequence)
   }
 
   /** Returns what a restarted node reads. Undefined if nothing has been written. */

@@ -427,10 +427,12 @@ export class StoreSimulation {
 
     // All waiting saves are written together.
     const saves = process.saves.slice()
+    const committed = process.replica.table.lastApplied
     const finish = (): void => {
       process.saving = false
       if (!process.alive) return
       for (const save of saves) this.#write(process, save)
+      if (saves.some(({ meta }) => meta)) process.disk?.markCommitted(committed)
       if (process.diskFailed) return
       process.saves = process.saves.slice(saves.length)
       const { id } = saves.at(-1) as PendingSave

@@ -27,6 +27,8 @@ export interface VoterScheduleOptions {
   /**
    * Also clones directories, founds second stores, and recovers while the missing voters are only cut off. Two histories
    * can then exist, and each acknowledged write must be in one that still runs, or on a node that reports the split.
+   * The exception is a write that several voters commit after a clone was made. If the clone leads before it meets its
+   * original, that is a rolled-back disk, and the copies that have the write may not know that it is committed.
    */
   readonly splits?: boolean
   readonly broken?: BrokenRule
@@ -81,6 +83,8 @@ class VoterSchedule implements SimulationObserver {
   /** The key of each pending write. */
   readonly #pending = new Map<string, string>()
   readonly #acknowledged: string[] = []
+  /** The writes that a clone can undo: see {@link VoterScheduleOptions.splits}. */
+  readonly #exposed = new Set<string>()
   readonly #inheriting = new Set<SimulatedProcess>()
   readonly #report: VoterReport = {}
   #started = 0
@@ -161,7 +165,7 @@ class VoterSchedule implements SimulationObserver {
     this.#ended.push(process)
   }
 
-  /** What the engine does besides running the replica: it checks for exits, and looks for free directories. */
+  /** What the engine does besides running the replica: it checks for exits, marks commits, and looks for free directories. */
   #lookAround(): void {
     for (const process of this.#all) {
       const { machine } = process.replica.options.profile
@@ -175,7 +179,11 @@ class VoterSchedule implements SimulationObserver {
           if (other !== process && !process.replica.peers.has(other.name)) this.#simulation.prove(process, other)
         }
       }
-      if (process.disk !== undefined && !process.paused && !process.diskFailed) this.#inherit(process, machine)
+      if (process.disk === undefined || process.paused || process.diskFailed) continue
+      // Half of the schedules have no marks, like a store that has written little since it started.
+      const isMarked = this.#options.seed % 4 >= 2 && process.replica.counts
+      if (isMarked) process.disk.markCommitted(process.replica.table.lastApplied)
+      this.#inherit(process, machine)
     }
   }
 
@@ -333,6 +341,7 @@ class VoterSchedule implements SimulationObserver {
     const directory = this.#directories.find(({ disk }) => disk === process.disk)
     const kind = splits ? this.#random.pick(['cloned', 'recover', 'recover', 'found']) : broken
     if (kind === 'cloned' && directory !== undefined) {
+      this.#count('cloned')
       this.#addDirectory(`m${this.#random.below(this.#machines + 1)}`, directory.disk.clone())
     } else if (kind === 'rolledBack' && directory !== undefined) {
       if (directory.backup === undefined) directory.backup = directory.disk.clone()
@@ -422,13 +431,15 @@ class VoterSchedule implements SimulationObserver {
   }
 
   #checkNothingLost(): void {
-    const leaders = this.#all.filter(({ replica }) => replica.acceptsWrites)
+    const leaders = this.#all.filter(({ replica }) => replica.acceptsWrites && replica.isCurrent)
     if (leaders.length > 1) this.#fail(`connected nodes keep two histories: ${this.#describe()}`)
     for (const { client, replica } of this.#all) {
       if (replica.leader === undefined && replica.missing === undefined) this.#fail(`${client} gives no reason`)
     }
     for (const key of this.#acknowledged) {
-      if (!this.#directories.some(({ disk }) => disk.has(key))) this.#fail(`${key} is on no disk`)
+      if (this.#directories.some(({ disk }) => disk.has(key))) continue
+      if (!this.#exposed.has(key)) this.#fail(`${key} is on no disk`)
+      this.#count('undone by a clone')
     }
   }
 
@@ -440,6 +451,9 @@ class VoterSchedule implements SimulationObserver {
 
   applied({ client, replica }: SimulatedProcess, { operation, version }: LogEntry): void {
     if (operation.kind === 'configure' && replica.acceptsWrites) this.#count('configurations')
+    if (operation.kind === 'write' && replica.acceptsWrites && !replica.voters.isSole && this.#report.cloned) {
+      for (const { key } of operation.writes) if (!this.#acknowledged.includes(key)) this.#exposed.add(key)
+    }
     // A replica has no store id yet while it reads its disk.
     if (this.#options.splits || replica.storeId === undefined) return
 

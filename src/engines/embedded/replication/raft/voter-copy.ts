@@ -27,6 +27,8 @@ export abstract class VoterCopy extends VoterFollower {
   readonly #unanswered = new Map<string, 'current' | 'outdated'>()
   /** The directory has files, which a new log could not simply continue. */
   #hasFiles = false
+  /** The last holders of the directories that this process has inherited. Their hellos may still be in flight. */
+  readonly #inheritedFrom = new Set<string | undefined>()
   /** Runs once an unused disk has caught up. */
   #onStarted: (() => void) | undefined
 
@@ -87,7 +89,7 @@ export abstract class VoterCopy extends VoterFollower {
       ids,
       incarnation,
       predecessors,
-      isEligible: isEligible && this.diskRefusal === undefined && this.holdReason === undefined,
+      isEligible: isEligible && (this.diskRefusal ?? this.holdReason ?? this.split) === undefined,
       isLeaving,
       isDurable: durable,
       profile,
@@ -129,6 +131,7 @@ export abstract class VoterCopy extends VoterFollower {
     if (this.split !== undefined) return false
     if (this.#isFounding) return this.#estrange(peer, undefined)
 
+    this.copy.predecessors = this.copy.predecessors.filter((client) => client !== other.client)
     for (const client of other.predecessors) this.owners.exited(client)
     this.voters.ended(other.client, other.incarnation)
     if (this.storeId === undefined && this.log.last.sequence === 0 && other.storeId !== undefined) {
@@ -194,17 +197,17 @@ export abstract class VoterCopy extends VoterFollower {
     return lastPersistentIn(table.lastPersistent, log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY))
   }
 
+  /** When the oldest node of this side opened the store. An outdated copy that leads has peers that will never follow it. */
   get #since(): number {
-    const times = Array.from(this.peers.values(), ({ openedAt }) => openedAt)
-    return Math.min(this.options.openedAt, ...times)
+    const side = [...this.peers].filter(([name]) => this.leading?.followers.get(name)?.hasCaughtUp !== false)
+    return Math.min(this.options.openedAt, ...side.map(([, { openedAt }]) => openedAt))
   }
 
   /** Whether another node claims one of this copy's ids, and opened it first. */
   #isCloneOf(peer: string, { client, ids, openedAt, storeId }: Hello): boolean {
     const own = this.options
-    // A hello can arrive after its sender has exited, and this node has taken over its directory.
-    if (this.copy.predecessors.includes(client)) return false
     if (storeId !== this.storeId || !ids.some((id) => this.copy.ids.includes(id))) return false
+    if (this.#inheritedFrom.has(client)) return false
     return own.openedAt === openedAt ? own.self > peer : own.openedAt > openedAt
   }
 
@@ -263,6 +266,9 @@ export abstract class VoterCopy extends VoterFollower {
     this.#stopSaving()
     this.split = reason
     this.emit({ kind: 'split', reason })
+    // The peers must know that this vote is gone. `bye` would let a partner continue alone.
+    this.copy.renew()
+    this.announce()
     this.#reintroduce()
   }
 
@@ -438,15 +444,18 @@ export abstract class VoterCopy extends VoterFollower {
    */
   inherit(saved: Saved, then: () => void): void {
     const copy = this.copyOf(saved)
-    const { committed, last } = summarize(saved)
+    const { committed, last, vector } = summarize(saved)
     const state = saved.state ?? emptyState()
     const { lastIncluded } = state
     const isNew = this.storeId === undefined || this.isAbandoned
     this.standDown('election')
     this.enterTerm(laterTerm(this.currentTerm, laterTerm(saved.meta.currentTerm, last)))
 
+    // A log can end in a later term and still lack a committed entry (Raft, figure 8). Its tail can then never be committed.
+    const lacksCommitted = !this.table.vector.mayCover(committed) && !committed.equals(this.log.at(committed.sequence))
+    const isLater = isNew || lacksCommitted || (last.compare(this.log.last) > 0 && vector.mayCover(this.#committed))
+
     // As a leader would, send a snapshot and then entries. A crash between the two leaves a valid log.
-    const isLater = isNew || last.compare(this.log.last) > 0
     const lacksBase =
       lastIncluded.sequence > this.commitIndex && !lastIncluded.equals(this.log.at(lastIncluded.sequence))
     if (isNew) this.#replaceTable(state)
@@ -472,6 +481,7 @@ export abstract class VoterCopy extends VoterFollower {
    */
   addCopyIds(ids: readonly string[], client: string | undefined, then: () => void): void {
     this.copy.inherit(ids, client)
+    this.#inheritedFrom.add(client)
     this.#adoptPredecessors()
     this.saveTerm(then)
     this.updateVoters()

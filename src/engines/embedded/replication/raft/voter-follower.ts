@@ -1,8 +1,8 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import { compareTerms, termLeader } from '../../../../store/engine/version.ts'
 import type { LeaderLossReason } from '../log/actions.ts'
-import { type LogEntry, noTerm } from '../log/log.ts'
-import type { Append, Appended } from '../log/messages.ts'
+import { type LogEntry, noTerm, VersionVector } from '../log/log.ts'
+import type { Append, Appended, DifferencesPart, SnapshotPart } from '../log/messages.ts'
 import { Voter } from './voter.ts'
 
 /** Following a leader: Raft's AppendEntries and InstallSnapshot, as the base class of `VoterReplica`. */
@@ -169,8 +169,24 @@ export abstract class VoterFollower extends Voter {
     return this.isAbandoned
   }
 
-  protected isStale(lastIncluded: Version): boolean {
-    return !this.isAbandoned && lastIncluded.sequence <= this.table.lastApplied.sequence
+  /** Adds a part of the leader's snapshot, and installs the snapshot when it is complete. */
+  protected receivePart(peer: string, part: SnapshotPart | DifferencesPart): void {
+    const state = this.receiver.partReceived(peer, part)
+    if (state === undefined) return
+
+    const unshared = this.receiver.takeDifferences()
+    if (!this.isAbandoned) {
+      const { lastApplied, vector } = this.table
+      const isStale = state.lastIncluded.sequence <= lastApplied.sequence
+      const isRelated = isStale
+        ? vector.mayCover(state.lastIncluded)
+        : VersionVector.of(state.vector).mayCover(lastApplied)
+      if (!isRelated) return this.contradicted(peer)
+      if (isStale) return this.#snapshotReached(state.lastIncluded)
+    }
+    // The table has changed since the comparison. The leader finds out when its next append is rejected.
+    if (part.kind === 'differences' && unshared === undefined) return
+    this.install(state, unshared, peer)
   }
 
   /** Entries that were acknowledged may be committed by now, and must stay: Raft, figure 13, step 6. */
@@ -179,7 +195,7 @@ export abstract class VoterFollower extends Voter {
     return this.log.after(lastIncluded.sequence, Number.POSITIVE_INFINITY)
   }
 
-  protected snapshotSkipped(lastIncluded: Version): void {
+  #snapshotReached(lastIncluded: Version): void {
     if (this.termLeader === undefined) return
     this.#matchIndex = Math.max(this.#matchIndex ?? 0, lastIncluded.sequence)
     this.replyOnceStored()
@@ -189,7 +205,7 @@ export abstract class VoterFollower extends Voter {
     this.isAbandoned = false
     this.commitIndex = lastIncluded.sequence
     this.findVoters()
-    this.snapshotSkipped(lastIncluded)
+    this.#snapshotReached(lastIncluded)
   }
 
   #buildReply(term: RaftTerm, sentAt: number): Appended {

@@ -1,9 +1,10 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import { compareTerms } from '../../../../store/engine/version.ts'
-import { type LogEntry, sizeOf } from '../log/log.ts'
+import { type LogEntry, NO_VERSION, sizeOf } from '../log/log.ts'
 import type { Appended, Request } from '../log/messages.ts'
 import { FollowerProgress } from '../replica/followers.ts'
 import { type IndexQuery, LogLeader, type TermInfo } from '../replica/log-leader.ts'
+import { lastPersistentIn } from './histories.ts'
 import { LeadershipCheck } from './leadership-check.ts'
 import { Succession, type SuccessionContext } from './succession.ts'
 
@@ -26,6 +27,8 @@ export class VoterLeader extends LogLeader {
   /** Holds back all writes of a new store until it returns true. */
   canStart: (() => boolean) | undefined
   #leaseUntil: number
+  /** Earlier entries are committed only through this one: see {@link advanceCommit} and {@link votersChanged}. */
+  #firstToCommit: number
   /** The size of the entries that this leader has appended, and that are not applied yet. */
   #uncommittedBytes = 0
   readonly #check: LeadershipCheck
@@ -37,6 +40,7 @@ export class VoterLeader extends LogLeader {
     this.succession = new Succession(replica, this.followers, (operation) => this.appendOwn(operation))
     this.#check = new LeadershipCheck(replica.now)
     this.#leaseUntil = replica.now + replica.options.lease * LEASE_SAFETY_FACTOR
+    this.#firstToCommit = facts.termStart
     this.heartbeatDue = replica.ticks.takeHeartbeat(replica.now, true)
     for (const peer of replica.peers.keys()) this.follow(peer)
     this.votersChanged()
@@ -49,9 +53,20 @@ export class VoterLeader extends LogLeader {
 
   /** Called when the configuration, the peers or the proofs have changed. */
   votersChanged(): void {
-    const { now, options, voters } = this.replica
+    const { commitIndex, log, now, options, voters } = this.replica
     for (const [name, follower] of this.followers) follower.isVoter = voters.names.has(name)
     this.succession.isReviewDue = true
+
+    // A sole voter's disk marks what it commits, but the entries that it saved before it became one have no such mark.
+    const wasSole = this.#leaseUntil === Number.POSITIVE_INFINITY
+    if (
+      voters.isSole &&
+      !wasSole &&
+      lastPersistentIn(NO_VERSION, log.after(commitIndex, Number.POSITIVE_INFINITY)).sequence >= this.facts.termStart
+    ) {
+      this.appendOwn({ kind: 'none' })
+      this.#firstToCommit = log.last.sequence
+    }
 
     const renewed = now + options.lease * LEASE_SAFETY_FACTOR
     this.#leaseUntil = voters.isSole ? Number.POSITIVE_INFINITY : Math.min(this.#leaseUntil, renewed)
@@ -242,7 +257,7 @@ export class VoterLeader extends LogLeader {
     const stored = (voter: FollowerProgress): number =>
       voter === follower ? Number.POSITIVE_INFINITY : voter.matchIndex
     const reached = this.#quorumValue(stored, this.#ownMatch)
-    return reached < this.facts.termStart ? undefined : Math.min(reached, this.replica.log.last.sequence)
+    return reached < this.#firstToCommit ? undefined : Math.min(reached, this.replica.log.last.sequence)
   }
 
   advanceCommit(): void {
@@ -252,7 +267,7 @@ export class VoterLeader extends LogLeader {
     // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2). Suppose
     // that this leader of term 4 has copied an entry of term 2 to a majority. A voter whose log ends with an entry of
     // term 3 can still win the next election, and overwrite it. Once a majority has an entry of term 4, it no longer can.
-    if (reached < this.facts.termStart) return
+    if (reached < this.#firstToCommit) return
 
     this.replica.commitTo(reached)
     let all = voters.configuration?.isFixed && !voters.areAllConnected ? 0 : own

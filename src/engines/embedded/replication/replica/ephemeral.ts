@@ -54,6 +54,7 @@ export class EphemeralOwners {
 
   connected(peer: string, client: string, now: number): void {
     const owner = ownerId(client)
+    this.#exited.delete(owner)
     if (this.#peers.get(peer)?.owner === owner) return this.contacted(peer, now)
 
     this.#peers.set(peer, { owner, contactedAt: now })
@@ -61,9 +62,14 @@ export class EphemeralOwners {
     this.#isCheckDue = true
   }
 
-  /** An incarnation has closed its store, or its process has exited. A reused name proves neither. */
+  /**
+   * An incarnation has closed its store, or its process has exited or lost its directory. A reused name proves none of
+   * that. A connected process is still running, so its directory was copied, or taken while it was frozen.
+   */
   exited(client: string): void {
-    setLatest(this.#exited, ownerId(client), true, MAX_DISCONNECTED_OWNERS)
+    const owner = ownerId(client)
+    if ([...this.#peers.values()].some((peer) => peer.owner === owner)) return
+    setLatest(this.#exited, owner, true, MAX_DISCONNECTED_OWNERS)
     this.#isCheckDue = true
   }
 

@@ -16,14 +16,7 @@ import type { Differences } from '../log/comparison.ts'
 import { explainOversizedWrite, ReadKeys } from '../log/eviction.ts'
 import { addsData, type Quota } from '../log/growth.ts'
 import { type Increment, Log, type LogEntry, noTerm, type Operation, retentionBounds } from '../log/log.ts'
-import {
-  type DifferencesPart,
-  type Hello,
-  highestTermIn,
-  MAX_TERM_JUMP,
-  type ReplicaMessage,
-  type SnapshotPart,
-} from '../log/messages.ts'
+import { type Hello, highestTermIn, MAX_TERM_JUMP, type ReplicaMessage } from '../log/messages.ts'
 import type { Snapshot, TableState } from '../log/snapshot.ts'
 import { Table, type TableChange } from '../log/table.ts'
 import { AckScheduler } from './ack-scheduler.ts'
@@ -185,11 +178,6 @@ export abstract class Replica {
   abstract get missing(): string | undefined
   abstract get role(): 'loader' | 'follower' | 'recovering' | 'joining'
 
-  /** Whether the state is being transferred from or to the leader, because the log cannot bridge the gap. */
-  get isTransferringState(): boolean {
-    return this.receiver.isReceiving
-  }
-
   /** Returns a key's entry, and records the read for LRU eviction. */
   read(key: string): StoredEntry | undefined {
     const entry = this.table.read(key)
@@ -277,12 +265,8 @@ export abstract class Replica {
   /** Called when the disk has caught up after a fault. */
   protected abstract afterDiskRecovery(): void
   protected abstract snapshotInstalled(lastIncluded: Version): void
-  /** Whether this replica already has everything that a snapshot includes. */
-  protected abstract isStale(lastIncluded: Version): boolean
   /** The log entries to keep when a snapshot is installed. */
   protected abstract entriesToKeep(lastIncluded: Version): readonly LogEntry[]
-  /** A stale snapshot was received. */
-  protected abstract snapshotSkipped(lastIncluded: Version): void
 
   /** Checks deadlines. Called for messages as well as ticks, because I/O callbacks can run before overdue timers. */
   protected abstract checkDeadlines(): void
@@ -564,18 +548,6 @@ export abstract class Replica {
 
   /** This node may have applied entries of another history, in which the same versions have other values. */
   protected abstract get hasDiverged(): boolean
-
-  /** Adds a part of the leader's snapshot, and installs the snapshot when it is complete. */
-  protected receivePart(peer: string, part: SnapshotPart | DifferencesPart): void {
-    const state = this.receiver.partReceived(peer, part)
-    if (state === undefined) return
-
-    const unshared = this.receiver.takeDifferences()
-    if (this.isStale(state.lastIncluded)) return this.snapshotSkipped(state.lastIncluded)
-    // The table has changed since the comparison. The leader finds out when its next append is rejected.
-    if (part.kind === 'differences' && unshared === undefined) return
-    this.install(state, unshared, peer)
-  }
 
   /** @param unshared this node's differences, if `state` has only the leader's */
   protected install(state: TableState, unshared: Differences | undefined, from: string): void {

@@ -89,9 +89,9 @@ describe('a follower', () => {
   ])('drops a partial snapshot when %s', (_name, event) => {
     const a = startVoter()
     a.receive('b', snapshot('1b', '1b:9', { last: undefined }))
-    expect(a.replica.isTransferringState).toBe(true)
+    expect(a.replica.receiver.isReceiving).toBe(true)
     event(a)
-    expect(a.replica.isTransferringState).toBe(false)
+    expect(a.replica.receiver.isReceiving).toBe(false)
   })
 
   it('compares its table only with the current leader', () => {

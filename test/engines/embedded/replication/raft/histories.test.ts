@@ -1,9 +1,14 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Saved } from '../../../../../src/engines/embedded/replication/log/actions.ts'
-import { NO_VERSION, type Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import {
+  ephemeralLifetime,
+  NO_VERSION,
+  type Operation,
+} from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { Hello } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { mustYield, type Side, summarize } from '../../../../../src/engines/embedded/replication/raft/histories.ts'
+import { listKeys, Scene } from '../scene.ts'
 import '../../../../support/seed.ts'
 import { only } from '../driver.ts'
 import { append, at, entries, hello, put, STORE_ID, snapshot, term, voter } from '../peer-messages.ts'
@@ -137,6 +142,21 @@ describe('a copy that meets another history', () => {
     const sent = a.receive('c', append('2c', '1b:1', { termStart: 2, commitIndex: 2, entries: entries('2c:2') }))
     expect([only('appended', sent), a.replica.nodes, a.replica.log.last]).toEqual([[], ['b'], at('1b:3')])
   })
+
+  it.each(['2c:2', '2c:9'])('does not accept the snapshot %s of such a leader either', (position) => {
+    const a = startVoter()
+    const sent = a.receive(
+      'c',
+      snapshot('2c', position, { last: { vector: [at('1b:1'), at(position)], sessions: [] } }),
+    )
+    expect([only('appended', sent), a.replica.nodes, a.replica.log.last]).toEqual([[], ['b'], at('1b:3')])
+  })
+
+  it('tells its peers that its vote is gone when it stops', () => {
+    const sent = startWriter().receive('x', rival())
+    const toPeers = only('hello', sent).filter(({ history }) => history === undefined)
+    expect(toPeers.map(({ ids, isEligible }) => ids.includes('a') || isEligible)).toEqual([false, false])
+  })
 })
 
 it.each([
@@ -146,4 +166,50 @@ it.each([
   const a = startVoter({ openedAt: 5 })
   a.receive('x', hello('x', { ids: ['a'], openedAt }))
   expect(a.replica.hasVote).toBe(hasVote)
+})
+
+describe("a clone of a running node's directory", () => {
+  it('gives up its vote to that node', () => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
+    const original = scene.process('b')
+    const [id] = original.replica.copyIds
+    const clone = scene.simulation.start('d', { disk: original.disk?.clone() })
+    scene.run(10_000)
+    expect([original.replica.copyIds.includes(id), clone.replica.copyIds.includes(id)]).toEqual([true, false])
+    scene.expectEqual()
+  })
+
+  it("does not end that node's locks, now or later", () => {
+    const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
+    const [original] = scene.others(scene.loader())
+    const hold = (key) => {
+      const write = { key, bytes: Buffer.from('1'), expected: undefined, ...ephemeralLifetime(original.replica.owner) }
+      scene.simulation.submit(original, { kind: 'write', writes: [write] }, 'majority')
+      scene.run(2000)
+    }
+    hold('first')
+    scene.simulation.start('d', { disk: original.disk?.clone() })
+    scene.run(2000)
+    hold('second')
+    expect(listKeys(scene.loader())).toEqual(['first', 'second'])
+  })
+})
+
+describe('an heir whose log conflicts with the directory', () => {
+  const meta = { currentTerm: term('3c'), copy: { storeId: STORE_ID, replaces: [], ids: ['c'], client: '' } }
+  const state = { lastIncluded: at('1b:3'), entries: new Map(), vector: [at('1b:3')], sessions: [] }
+
+  it('takes a committed entry instead of its own from a later term', () => {
+    const a = startVoter({ durable: true })
+    a.receive('c', append('3c', '1b:3', { termStart: 4, entries: entries('3c:4') }))
+    a.replica.inherit({ meta, state, entries: entries('2b:4'), commitIndex: 4 }, () => {})
+    expect(a.replica.table.lastApplied).toEqual(at('2b:4'))
+  })
+
+  it("keeps a committed entry instead of the directory's from a later term", () => {
+    const a = startVoter({ durable: true })
+    a.receive('b', append('2b', '1b:3', { termStart: 4, commitIndex: 4, entries: entries('2b:4') }))
+    a.replica.inherit({ meta, state, entries: entries('3c:4', '3c:5') }, () => {})
+    expect(a.replica.log.last).toEqual(at('2b:4'))
+  })
 })

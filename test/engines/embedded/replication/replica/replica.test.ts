@@ -116,7 +116,7 @@ describe('a write', () => {
     const a = startFollower()
     for (const key of ['x', 'y']) a.submit(put(key))
     const outcome = { version: at('1b:4'), changed: [true], refused: undefined }
-    const last = { vector: [], sessions: [{ client: 'a#1', floor: 1, outcomes: [[1, outcome] as const] }] }
+    const last = { vector: [at('1b:9')], sessions: [{ client: 'a#1', floor: 1, outcomes: [[1, outcome] as const] }] }
     a.receive('b', snapshot('1b', '1b:9', { last }))
     expect(a.outcomes).toEqual(['1 settled'])
   })

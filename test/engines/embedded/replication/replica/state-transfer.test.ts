@@ -43,7 +43,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
   for (let round = 0; round < 20; round++) {
     parts.push(...only('differences', toFollower).map(({ entries }) => entries.map(({ key }) => key)))
     const replies = [...toFollower.flatMap((it) => (it.to === 'c' ? c.receive('a', it) : [])), ...whileBusy(c)]
-    if (c.replica.isTransferringState) wasTransferring = true
+    if (c.replica.receiver.isReceiving) wasTransferring = true
     // A reply to an earlier comparison must not end this one.
     const stale = a.receive('c', { kind: 'compare-reply', id: 99, step: { kind: 'abandon', reason: 'interrupted' } })
     toFollower = [...stale, ...replies.flatMap((it) => (it.to === 'a' ? a.receive('c', it) : [])), ...whileBusy(a)]
@@ -55,7 +55,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
       .map(({ key, version }) => `${key} ${version}`)
       .sort()
   expect([parts, contents(c)]).toEqual([[['changed', 'added']], contents(a)])
-  expect([wasTransferring, c.replica.isTransferringState]).toEqual([true, false])
+  expect([wasTransferring, c.replica.receiver.isReceiving]).toEqual([true, false])
 })
 
 it('a snapshot is announced with its sender, and keeps the later entries that the follower has acknowledged', () => {
