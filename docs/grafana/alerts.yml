@@ -21,6 +21,20 @@ groups:
           summary: '{{ $labels.job }} needs attention: {{ $labels.kind }}'
           description: Run tsunagi status or open the dashboard for details and advice.
 
+      # One more failure would stop the store. A cluster that has run on one machine for a day is taken to be meant so.
+      - alert: TsunagiQuorumAtRisk
+        expr: >
+          max by (job, store) (tsunagi_store_survives_machine_loss) == 0
+          and (
+            max by (job, store) (tsunagi_store_voter_machines) > 1
+            or max by (job, store) (max_over_time(tsunagi_store_survives_machine_loss[1d])) == 1
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Store {{ $labels.store }} of {{ $labels.job }} may not survive losing one machine'
+          description: Run nodes on three machines. tsunagi status lists the voters.
+
       # Without any node, nobody reports problems. Silence this alert for a day when you retire a job.
       - alert: TsunagiSilent
         expr: >

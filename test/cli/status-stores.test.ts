@@ -54,7 +54,7 @@ it('names the missing voter of a store without a quorum, and a command that reco
     kind: 'store',
     text: 'store tsunagi_store is not accepting writes: there is no quorum without b@127.0.0.1',
     advice: 'Start them with their directories. If they are gone for good, run `tsunagi store recover`.',
-    command: 'tsunagi store recover a@127.0.0.1 --store tsunagi_store',
+    command: 'tsunagi store recover a@127.0.0.1',
   })
 
   const { code, text } = await runCommand([...command.split(' ').slice(1), '--yes'], cluster)
@@ -92,4 +92,31 @@ it('names a split copy and its directory, and does not blame the store of the ot
   const { text } = await status(b.node)
   expect(text).toContain(advice)
   expect(text).not.toContain('is not accepting writes')
+}, 120_000)
+
+it('lists the voters, and leads with a lost quorum, which one command repairs in every store', async () => {
+  const members = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
+  const nodes = await Promise.all(['a', 'b', 'c'].map((name) => cluster.start(name, { connectTo: members })))
+  const names = ['bullmq', 'tsunagi_store']
+  const stores = nodes.flatMap((node) =>
+    names.map((name) => node.store({ name, members, directory: join(root, node.name, name) })),
+  )
+  await Promise.all(stores.map((store) => store.put('key', 1, { durability: 'all', timeout: 30_000 })))
+
+  const [a, b, c] = nodes
+  expect((await status(a)).text).toContain(
+    `bullmq, tsunagi_store: 3 voters on 1 machine, does not survive losing one machine\n    ${members.join(', ')}`,
+  )
+
+  await Promise.all([b.close(), c.close()])
+  const { problems, quorums, text } = JSON.parse((await status(a, '--json')).text)
+  expect(text).toMatch(/^2 stores are not accepting writes: bullmq, tsunagi_store \(there is no quorum without b@.*c@/)
+  expect(quorums[0].voters.map(({ isConnected }) => isConnected)).toEqual([true, false, false])
+
+  const recovered = await runCommand([...problems[0].command.split(' ').slice(1), '--yes'], cluster)
+  expect(recovered).toMatchObject({
+    code: 0,
+    text: expect.stringMatching(/recovered bullmq.*recovered tsunagi_store/s),
+  })
+  await Promise.all(stores.slice(0, 2).map((store) => store.put('key', 2)))
 }, 120_000)

@@ -91,3 +91,27 @@ tests:
             exp_annotations:
               summary: No shop node is responding
               description: Either all nodes are down, or Prometheus cannot reach their dashboards.
+
+  - name: a quorum is at risk on two machines and after shrinking, but not on one machine or during a deploy
+    interval: 1m
+    input_series:
+      - { series: 'tsunagi_store_survives_machine_loss{job="pair", instance="a", store="s"}', values: 0x40 }
+      - { series: 'tsunagi_store_voter_machines{job="pair", instance="a", store="s"}', values: 2x40 }
+      - { series: 'tsunagi_store_survives_machine_loss{job="shrunk", instance="a", store="s"}', values: 1x5 0x35 }
+      - { series: 'tsunagi_store_voter_machines{job="shrunk", instance="a", store="s"}', values: 3x5 1x35 }
+      - { series: 'tsunagi_store_survives_machine_loss{job="single", instance="a", store="s"}', values: 0x40 }
+      - { series: 'tsunagi_store_voter_machines{job="single", instance="a", store="s"}', values: 1x40 }
+      - { series: 'tsunagi_store_survives_machine_loss{job="deploy", instance="a", store="s"}', values: 1x25 0x5 1x10 }
+      - { series: 'tsunagi_store_voter_machines{job="deploy", instance="a", store="s"}', values: 3x25 2x5 3x10 }
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: TsunagiQuorumAtRisk
+        exp_alerts:
+          - exp_labels: { severity: warning, job: pair, store: s }
+            exp_annotations:
+              summary: Store s of pair may not survive losing one machine
+              description: Run nodes on three machines. tsunagi status lists the voters.
+          - exp_labels: { severity: warning, job: shrunk, store: s }
+            exp_annotations:
+              summary: Store s of shrunk may not survive losing one machine
+              description: Run nodes on three machines. tsunagi status lists the voters.

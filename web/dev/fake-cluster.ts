@@ -346,6 +346,13 @@ export function fakeView(shown: Scene): View {
           loader: SELF,
           epoch: 3,
           members: [],
+          quorum: {
+            voters: [SELF, HARU].map((node) => ({ node, isConnected: true })),
+            machines: 2,
+            survivesMachineLoss: false,
+            summary: '2 voters on 2 machines, does not survive losing one machine',
+          },
+          outage: null,
           size: 3,
           nodes: [SELF, HARU].map((name) => ({
             node: name,

@@ -326,6 +326,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       sequence: table.lastApplied.sequence,
       // The `exit` event closes the replica first, and `announceCleanExit` must still see which nodes have the data.
       nodes: isClosed && this.#closing !== undefined ? [] : [this.#context.host.name, ...nodes],
+      voters: isClosed ? [] : this.#replica.voters.describe(),
       size: table.size,
       bytes: table.bytes,
       missing: isClosed ? undefined : this.#lifecycle.missing,

@@ -14,9 +14,10 @@ import type { LinkInfo, LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
 import type { EngineStatus } from '../../store/engine/engine.ts'
 import type { StoreStats } from '../../store/values/store-core.ts'
+import { measureQuorum } from '../problems/quorum-margin.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Observatory } from '../schema/observatory.ts'
-import type { LinkView, Overview, Traffic } from '../schema/view.ts'
+import type { LinkView, Overview, QuorumView, Traffic } from '../schema/view.ts'
 import { type MeasuredCalls, methodLabels, registerHistograms, targetLabels, wasCalled } from './call-metrics.ts'
 import type { Viewers } from './feed.ts'
 import { errorResponse, type RejectionCounter } from './responses.ts'
@@ -341,6 +342,26 @@ const STORE_METRICS: readonly MetricRow[] = [
   ),
 ]
 
+/** The embedded stores whose voters this node knows. */
+function quorums({ stores }: Measurement): (QuorumView & { readonly name: string })[] {
+  return stores.flatMap(({ name, voters = [] }) => (voters.length === 0 ? [] : { name, ...measureQuorum(voters) }))
+}
+
+const QUORUM_METRICS: readonly MetricRow[] = metricsPerItem('store', quorums, [
+  ['tsunagi_store_voters', 'Voters of an embedded store, including missing ones.', (it) => it.voters.length],
+  [
+    'tsunagi_store_missing_voters',
+    'Voters that this node is not connected to.',
+    (it) => it.voters.filter(({ isConnected }) => !isConnected).length,
+  ],
+  ['tsunagi_store_voter_machines', 'Machines that the connected voters run on.', (it) => it.machines],
+  [
+    'tsunagi_store_survives_machine_loss',
+    '1 if the store would keep its quorum without any one machine, otherwise 0.',
+    (it) => Number(it.survivesMachineLoss),
+  ],
+])
+
 const METHOD_CALLS = counter(
   'tsunagi_method_calls_total',
   'Calls to the modules and actors of this node.',
@@ -400,6 +421,7 @@ export const METRIC_ROWS: readonly MetricRow[] = [
   ...DISCOVERY_METRICS,
   ...PUBSUB_METRICS,
   ...STORE_METRICS,
+  ...QUORUM_METRICS,
   RESPONSES,
   METHOD_CALLS,
   ...ACTOR_METRICS,

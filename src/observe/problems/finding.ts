@@ -16,6 +16,8 @@ export interface Finding extends Pick<ConditionDefinition, 'cause' | 'symptomOf'
   readonly group?: string
   /** The disk or server that is at fault. Findings with the same `kind`, `group` and `source` become one problem. */
   readonly source?: string | undefined
+  /** Lists the problem first, even before the loss of the nodes that caused it. */
+  readonly isHeadline?: boolean
   /** See `BuiltInCondition`. */
   readonly about?: readonly string[]
   /** When the problem started, or undefined if that is unknown. */

@@ -5,7 +5,6 @@ import { interleaveKinds } from '../report/condition-reports.ts'
 import type { Notice, ProblemKind } from '../schema/view.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
 
-const MAX_NOTICES = 10
 const UNAVAILABLE: ReadonlySet<ProblemKind> = new Set(['lost', 'silent', 'split'])
 
 /**
@@ -64,7 +63,7 @@ function describeDataLoss(kind: string, since: number): Partial<Finding> {
   }
 }
 
-/** Finds the notices that nodes have raised. Each is listed once, and no kind can push another off the list. */
+/** Finds the notices that nodes have raised. Each is listed once, and the kinds alternate, so that a limit hides no kind. */
 export function findNotices(model: ClusterModel): Notice[] {
   const found = new Map<string, Notice & { readonly kind: string }>()
   for (const node of model.nodes) {
@@ -79,8 +78,5 @@ export function findNotices(model: ClusterModel): Notice[] {
     }
   }
 
-  return interleaveKinds([...found.values()])
-    .slice(0, MAX_NOTICES)
-    .map(({ kind: _, ...notice }) => notice)
-    .sort((a, b) => a.since - b.since)
+  return interleaveKinds([...found.values()]).map(({ kind: _, ...notice }) => notice)
 }

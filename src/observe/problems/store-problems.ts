@@ -12,7 +12,7 @@ const DISK_ADVICE: ReadonlyMap<string, string> = new Map([
   ['ERR_STORE_LOCKED', "The node has lost the directory's lock. Restart it, and give each member its own directory."],
 ])
 
-interface StoreOnNode {
+export interface StoreOnNode {
   readonly node: KnownNode
   readonly store: StoreReport
 }
@@ -26,8 +26,8 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
   return role !== 'closed' && (missing !== null || (loader === null && engine === 'mesh'))
 }
 
-/** Finds stores that reject writes or are divided, and split copies. An outage is reported once for each store. */
-export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
+/** Returns, for each store's name, the responding nodes that have it open. */
+export function groupOpenStores(model: ClusterModel): ReadonlyMap<string, readonly StoreOnNode[]> {
   const stores = new Map<string, StoreOnNode[]>()
   for (const node of model.nodes) {
     if (!isCurrent(node)) continue
@@ -35,7 +35,12 @@ export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter
       if (store.role !== 'closed') stores.set(store.name, [...(stores.get(store.name) ?? []), { node, store }])
     }
   }
-  return Array.from(stores, ([name, open]) => [
+  return stores
+}
+
+/** Finds stores that reject writes or are divided, and split copies. An outage is reported once for each store. */
+export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
+  return Array.from(groupOpenStores(model), ([name, open]) => [
     ...findBlocked(name, open, nameOf),
     ...findDivided(name, open, nameOf),
   ]).flat()
@@ -77,7 +82,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   // Other nodes may still write: those with a quorum, or with a working connection to the server.
   const where = rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
   const lack = store.engine === 'mesh' ? 'has no loader' : 'is waiting for its server'
-  const details = store.engine === 'mesh' ? meshDetails({ node, store }) : serverDetails(store)
+  const details = store.engine === 'mesh' ? meshDetails({ node, store }, open) : serverDetails(store)
   yield {
     ...details,
     kind: 'store',
@@ -111,18 +116,29 @@ function separateRemedy({ missing }: StoreReport): { readonly reason: string; re
   return remedy.length === 0 ? { reason } : { reason, advice: `${remedy.join('. ')}.` }
 }
 
-type OutageDetails = Pick<Finding, 'advice' | 'command' | 'reason' | 'source' | 'symptomOf'>
+type OutageDetails = Pick<Finding, 'advice' | 'command' | 'isHeadline' | 'reason' | 'source' | 'symptomOf'>
 
-function meshDetails({ node, store }: StoreOnNode): OutageDetails {
+function meshDetails({ node, store }: StoreOnNode, open: readonly StoreOnNode[]): OutageDetails {
   const { reason, advice } = separateRemedy(store)
-  const isRecoverable = advice?.includes('tsunagi store recover') && isShellSafe(node.name) && isShellSafe(store.name)
-  const command = isRecoverable ? `tsunagi store recover ${node.name} --store ${store.name}` : null
-  if (!reason.includes('another node may have it'))
-    return { reason, command, symptomOf: ['absent-node'], ...(advice && { advice }) }
+  // A recovery is refused while the store has a loader.
+  const loader = open.find(({ store }) => store.role === 'loader')?.node.name
+  if (loader !== undefined) {
+    const repair = `The store works on ${loader}. Repair the connections between its nodes.`
+    return { reason, command: null, symptomOf: ['absent-node'], advice: repair }
+  }
 
-  // A store that cannot be founded is a separate problem, because starting the absent nodes does not help.
-  const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
-  return { reason, command, advice: advice === undefined ? repair : `${repair} ${advice}` }
+  const isRecoverable = advice?.includes('tsunagi store recover') === true
+  const command = isRecoverable && isShellSafe(node.name) ? `tsunagi store recover ${node.name}` : null
+  if (reason.includes('another node may have it')) {
+    // A store that cannot be founded is a separate problem, because starting the absent nodes does not help.
+    const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
+    return { reason, command, advice: advice === undefined ? repair : `${repair} ${advice}` }
+  }
+
+  const details = { reason, command, ...(advice && { advice }) }
+  const hasLostQuorum = isRecoverable || (store.missing !== null && Boolean(store.voters?.length))
+  // The stores that lack the same voters are one problem, and one run of the command recovers them all.
+  return hasLostQuorum ? { ...details, isHeadline: true, source: reason } : { ...details, symptomOf: ['absent-node'] }
 }
 
 function serverDetails(store: StoreReport): OutageDetails {

@@ -8,9 +8,11 @@ import type { OddPair, Problem, ProblemKind, Verdict } from '../schema/view.ts'
 import { explains } from './causes.ts'
 import { type Finding, formatList, isShellSafe, liveMembers } from './finding.ts'
 import { findProblems } from './problems.ts'
+import { findThinMargins } from './quorum-margin.ts'
 import { findNotices } from './raised-conditions.ts'
 
 const MAX_PROBLEMS = 20
+const MAX_NOTICES = 10
 /** If more problems than this have the same kind, they are collapsed into a single entry. */
 const MAX_LISTED_PER_KIND = 2
 const MAX_NAMED_MEMBERS = 3
@@ -94,7 +96,9 @@ export class VerdictWriter {
       since,
       sentence: formatSentence(level, text, since, now),
       problems,
-      notices: findNotices(model),
+      notices: [...findThinMargins(model), ...findNotices(model)]
+        .slice(0, MAX_NOTICES)
+        .sort((a, b) => a.since - b.since),
       settled,
     }
   }
@@ -147,7 +151,7 @@ function findingId({ item, kind, nodes }: Finding): string {
 
 /**
  * Collapses the findings about one disk or server, and many similar findings, into single problems. Sorts them by
- * severity and then newest first, except that a cause always comes before its symptoms.
+ * severity and then newest first, except that a lost quorum comes first, and a cause before its symptoms.
  */
 function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
   const groups = new Map<string, TrackedFinding[]>()
@@ -158,10 +162,7 @@ function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
   const entries = [...groups.values()]
     .flatMap((group) => (isCollapsed(group) ? [group] : group.map((tracked) => [tracked])))
     .map((group) => ({ findings: group.map(({ found }) => found), problem: toProblem(group) }))
-    .sort(
-      ({ problem: a }, { problem: b }) =>
-        SEVERITY_ORDER.indexOf(a.kind) - SEVERITY_ORDER.indexOf(b.kind) || b.since - a.since,
-    )
+    .sort((a, b) => rank(a.findings) - rank(b.findings) || b.problem.since - a.problem.since)
 
   const unlisted = new Set(entries)
   const list = (entry: (typeof entries)[number]): Problem[] => {
@@ -172,6 +173,11 @@ function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
     return [...causes.flatMap(list), entry.problem]
   }
   return entries.flatMap(list)
+}
+
+function rank(findings: readonly Finding[]): number {
+  const [{ isHeadline, kind }] = findings as [Finding]
+  return isHeadline ? -1 : SEVERITY_ORDER.indexOf(kind)
 }
 
 function groupId({ group = '*', kind, source }: Finding): string {
@@ -196,7 +202,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
     reason,
     advice: found.group === undefined ? (found.advice ?? advice) : [...advices].slice(0, MAX_NAMED_MEMBERS).join(' '),
     command:
-      isSingle || found.group !== undefined
+      isSingle || found.group !== undefined || found.isHeadline
         ? found.command === undefined
           ? suggestCommand(found)
           : found.command

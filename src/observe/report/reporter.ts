@@ -465,7 +465,7 @@ export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<
 }
 
 function storeReport(store: Store): StoreReport {
-  const { role, loader, epoch, excluded = [], failure, missing, sequence, server, size } = store.status
+  const { role, loader, epoch, excluded = [], failure, missing, sequence, server, size, voters } = store.status
   const functions = store.functions.list()
 
   // Locks last, because there can be many.
@@ -481,6 +481,7 @@ function storeReport(store: Store): StoreReport {
     sequence,
     size,
     members: store.members.slice(0, REPORT_LIMITS.names),
+    voters: voters?.slice(0, REPORT_LIMITS.names) ?? null,
     counts: store.stats,
     functions: functions.slice(0, REPORT_LIMITS.functions).map(({ name, version, hash, state, error }) => ({
       name: truncate(name, 255),

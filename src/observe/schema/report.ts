@@ -291,6 +291,8 @@ const store = fields({
   keep: maybe(text(10)),
   ...storeStatusFields,
   members: list(REPORT_LIMITS.names, nodeName),
+  /** See `EngineStatus.voters`. */
+  voters: maybe(list(REPORT_LIMITS.names, fields({ node: nodeName, machine: text(60), isConnected: flag }))),
   counts: fields(storeCountFields),
   functions: list(
     REPORT_LIMITS.functions,

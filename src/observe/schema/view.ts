@@ -87,8 +87,8 @@ export interface Verdict {
   /** When the cluster entered this state. */
   readonly since: number
   /**
-   * The problems, most severe first, except that causes precede their symptoms; at most 20. The sentence describes the
-   * first one.
+   * The problems, most severe first, except that a lost quorum leads and causes precede their symptoms; at most 20. The
+   * sentence describes the first one.
    */
   readonly problems: readonly Problem[]
   /** Observations that may be harmless, oldest first; at most 10. They do not affect `level`. */
@@ -466,6 +466,10 @@ export interface StoreView {
   readonly epoch: number
   /** The configured voters; empty if none are configured. */
   readonly members: readonly string[]
+  /** Null if a server holds the data, or if no node that has the store open knows its voters. */
+  readonly quorum: QuorumView | null
+  /** Why the store rejects writes on some or all nodes, and what to do. Null if it accepts them. */
+  readonly outage: Pick<Problem, 'advice' | 'command' | 'text'> | null
   /**
    * The number of keys that have a value. `Observatory.page` lists the keys outside namespaces; values are never shown.
    */
@@ -479,6 +483,18 @@ export interface StoreView {
   readonly roleCount: number
   /** The BullMQ queues in the store, longest first; at most 100. */
   readonly queues: readonly QueueView[]
+}
+
+/** A store's voters, and how close it is to losing its quorum. */
+export interface QuorumView {
+  /** By name. */
+  readonly voters: readonly { readonly node: string; readonly isConnected: boolean }[]
+  /** The number of machines that the connected voters run on. */
+  readonly machines: number
+  /** Whether most voters would remain after any one of those machines has vanished. */
+  readonly survivesMachineLoss: boolean
+  /** All of this in words, such as `3 voters on 3 machines, survives losing one machine`. */
+  readonly summary: string
 }
 
 /** A BullMQ queue and the number of its jobs in each state. Finished jobs count only while they are kept. */

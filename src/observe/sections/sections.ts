@@ -3,11 +3,9 @@ import { version } from '../../base/version.ts'
 import type { ClusterModel, OddPairDetector } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 import type { KnownPubSub } from '../model/known-reports.ts'
-import type { StoreReport } from '../schema/report.ts'
 import type {
   Busiest,
   DiscoveryView,
-  FunctionView,
   LinksView,
   MatrixCell,
   MatrixView,
@@ -19,14 +17,14 @@ import type {
   PubSubsView,
   PubSubView,
   SectionName,
-  StoresView,
-  StoreView,
   TopicView,
   View,
 } from '../schema/view.ts'
 import { buildActors, countActors } from './actors-section.ts'
 import { buildCalls, buildResponses } from './calls-section.ts'
 import type { Charts } from './charts.ts'
+import { groupByName, type Part } from './parts.ts'
+import { buildStores } from './stores-section.ts'
 import type { Timeline } from './timeline.ts'
 
 /** The part of the overview that is not derived from the model. */
@@ -276,28 +274,6 @@ function buildProcesses(model: ClusterModel): ProcessesView {
   return { nodes: all.slice(0, MAX_PROCESS_NODES), total: all.length }
 }
 
-/** A component, such as a store, that is open on one node. */
-interface Part<T> {
-  readonly node: KnownNode
-  readonly part: T
-}
-
-/** Groups the components of all nodes by name, in sorted order. */
-function groupByName<T extends { readonly name: string }>(
-  model: ClusterModel,
-  getParts: (node: KnownNode) => readonly T[],
-): [name: string, parts: Part<T>[]][] {
-  const groups = new Map<string, Part<T>[]>()
-  for (const node of model.reporting()) {
-    for (const part of getParts(node)) {
-      const group = groups.get(part.name)
-      if (group === undefined) groups.set(part.name, [{ node, part }])
-      else group.push({ node, part })
-    }
-  }
-  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1))
-}
-
 const MAX_PUBSUBS = 50
 const MAX_TOPICS = 100
 
@@ -335,61 +311,4 @@ function mergeTopics(parts: readonly Part<KnownPubSub>[]): TopicView[] {
   })
 
   return views.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
-}
-
-const MAX_STORES = 50
-const MAX_FUNCTIONS = 100
-
-function buildStores(model: ClusterModel): StoresView {
-  const groups = groupByName(model, (node) => node.reports.stores)
-  return { stores: groups.slice(0, MAX_STORES).map(([name, parts]) => buildStore(name, parts)), total: groups.length }
-}
-
-function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreView {
-  const loaders = new Map<string, number>()
-  for (const { part } of parts) {
-    if (part.loader !== null) loaders.set(part.loader, (loaders.get(part.loader) ?? 0) + 1)
-  }
-
-  const [mostReported] = [...loaders].sort((a, b) => b[1] - a[1])
-  // `reporting` sorts this node first.
-  const first = parts[0]?.part
-  const functions = mergeFunctions(parts)
-
-  return {
-    name,
-    engine: first?.engine ?? '',
-    server: first?.server ?? null,
-    remote: first?.keep === 'none',
-    here: parts.some(({ node }) => node.isSelf),
-    loader: mostReported?.[0] ?? null,
-    epoch: Math.max(0, ...parts.map(({ part }) => part.epoch)),
-    members: first?.members ?? [],
-    size: first?.size ?? 0,
-    nodes: parts.map(({ node, part: { counts, epoch, loader, role, sequence, size } }) => {
-      return { node: node.name, role, loader, epoch, sequence, size, ...counts }
-    }),
-    functions: functions.slice(0, MAX_FUNCTIONS),
-    functionCount: Math.max(functions.length, ...parts.map(({ part }) => part.functionCount)),
-    roles: first?.roles ?? [],
-    roleCount: first?.roleCount ?? 0,
-    queues: parts.find(({ part }) => part.queues !== null)?.part.queues ?? [],
-  }
-}
-
-/** Groups functions by name and source, since nodes may have different sources under the same name. */
-function mergeFunctions(parts: readonly Part<StoreReport>[]): FunctionView[] {
-  type Mutable = Omit<FunctionView, 'nodes' | 'errors'> & { nodes: string[]; errors: FunctionView['errors'][number][] }
-  const found = new Map<string, Mutable>()
-  for (const { node, part } of parts) {
-    for (const { error, hash, name, state, version } of part.functions) {
-      const key = `${name} ${hash}`
-      const known = found.get(key) ?? { name, version, hash, nodes: [], errors: [] }
-      found.set(key, known)
-      if (state === 'ready') known.nodes.push(node.name)
-      else if (error !== null) known.errors.push({ node: node.name, reason: error })
-    }
-  }
-
-  return [...found.values()].sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
 }

@@ -222,6 +222,11 @@ export interface EngineStatus {
   readonly sequence: number
   /** The nodes that participate in the store, including this node. */
   readonly nodes: readonly string[]
+  /**
+   * The nodes whose majority a write needs, as far as this node knows. Nodes on one machine have the same `machine`, which
+   * is an opaque ID. Undefined if a server holds the data.
+   */
+  readonly voters?: readonly { readonly node: string; readonly machine: string; readonly isConnected: boolean }[]
   /** The number of keys that have a value, including keys in namespaces. Always 0 with `keep: 'none'`. */
   readonly size: number
   /** The total size of all keys and values in bytes, or undefined if the engine does not track it. */

@@ -109,7 +109,7 @@ describe('the Grafana dashboard', () => {
     expect(names.length).toBeGreaterThan(2)
     for (const name of names) expect(series.has(name), name).toBe(true)
     const alerts = [...rules.matchAll(/- alert: (\w+)\n {8}expr: /g)].map(([, name]) => name)
-    expect(new Set(alerts).size).toBe(4)
+    expect(new Set(alerts).size).toBe(5)
   })
 })
 

@@ -11,6 +11,7 @@ import { KeyTable } from './key-table.tsx'
 import { QueueTable } from './queue-table.tsx'
 import { RoleTable } from './role-table.tsx'
 import { StoreNodes } from './store-nodes.tsx'
+import { StoreOutage, StoreQuorum } from './store-quorum.tsx'
 
 /** The nodes, keys and functions of a store. */
 export function StorePanel() {
@@ -48,6 +49,8 @@ export function StorePanel() {
         onChange={(name) => setSelected(name === first.name ? '' : name)}
       >
         <Facts store={current} />
+        <StoreOutage store={current} />
+        <StoreQuorum store={current} />
         <QueueTable store={current} />
         <StoreNodes store={current} />
         <RoleTable store={current} />

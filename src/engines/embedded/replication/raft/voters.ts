@@ -50,6 +50,15 @@ export class Voters {
     return [...new Set(this.all.filter((voter) => this.holderOf(voter) === undefined).map(({ name }) => name))]
   }
 
+  /** See `EngineStatus.voters`. A voter has the name of the node that now has its copy. */
+  describe(): { node: string; machine: string; isConnected: boolean }[] {
+    const described = this.all.map((voter) => {
+      const holder = this.holderOf(voter)
+      return { node: holder ?? voter.name, machine: voter.machine, isConnected: holder !== undefined }
+    })
+    return [...new Map(described.map((voter) => [voter.node, voter])).values()]
+  }
+
   /** Must be called whenever the configuration, the peers or the ids of a copy have changed. */
   update(configuration: Configuration | undefined): void {
     const { name } = this.#copy
