@@ -2,6 +2,7 @@ import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { duration } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import { soon } from '../../base/turn.ts'
 import { addAbortCallback, removeAbortCallback, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
@@ -105,7 +106,7 @@ export async function within<T>(
 
 /** Creates an `ERR_TIMEOUT` that names the server and its last failure. */
 function timeoutError({ context, obstacle, pool }: Session, what: string, timeoutMs: number): TsunagiError {
-  const reason = obstacle ?? `it is waiting for ${pool.driver.address}`
+  const reason = obstacle ?? explainStall(timeoutMs) ?? `it is waiting for ${pool.driver.address}`
   return new TsunagiError(
     'ERR_TIMEOUT',
     `the store ${context.name} ${what} within ${Math.round(timeoutMs)} ms: ${reason}`,

@@ -329,7 +329,9 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       voters: isClosed ? [] : this.#replica.voters.describe(),
       size: table.size,
       bytes: table.bytes,
-      missing: isClosed ? undefined : this.#lifecycle.missing,
+      missing: isClosed
+        ? undefined
+        : (this.#lifecycle.missing ?? (this.opening ? undefined : this.#replica.absentLoader)),
       full: isClosed ? undefined : (this.#replica.full ?? this.#quota.full),
       excluded: Array.from(this.#channel.excluded, ([node, reason]) => ({ node, reason })),
     }

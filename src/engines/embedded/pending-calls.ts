@@ -1,5 +1,6 @@
 import type { Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import { abortable } from '../../base/wait.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
 import type {
@@ -344,10 +345,12 @@ export class PendingCalls {
     const { directoryProblem, diskRefusal, leader, missing } = this.#replica
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
+    const stall = explainStall(timeout)
     if (leader !== undefined) {
-      return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${Math.round(timeout)} ms`)
+      const message = `the store ${name} did not answer within ${Math.round(timeout)} ms`
+      return new TsunagiError('ERR_TIMEOUT', stall === undefined ? message : `${message}: ${stall}`)
     }
-    const why = missing ?? 'it is still electing a loader'
+    const why = missing ?? stall ?? 'it is still electing a loader'
     return new StoreError(
       'ERR_NO_QUORUM',
       `the store ${name} accepted no write within ${Math.round(timeout)} ms: ${why}`,

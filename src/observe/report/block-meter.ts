@@ -1,6 +1,7 @@
 import { performance } from 'node:perf_hooks'
 import { withoutContext } from '../../base/async-context.ts'
 import { systemClock, type Timer } from '../../base/clock.ts'
+import { expectTickAt } from '../../base/process-stall.ts'
 import { SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 
 const TICK_INTERVAL_MS = 100
@@ -119,6 +120,7 @@ function tick(): void {
 
   intervalMs = now - busyAt < RECENT_MS ? TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS
   dueAt = now + intervalMs
+  expectTickAt(dueAt)
   timer?.cancel()
   timer = systemClock.after(intervalMs, tick)
 }
@@ -146,6 +148,8 @@ export class BlockMeter {
   close(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    if (--openMeterCount === 0) timer?.cancel()
+    if (--openMeterCount > 0) return
+    timer?.cancel()
+    expectTickAt(Number.POSITIVE_INFINITY)
   }
 }

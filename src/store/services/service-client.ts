@@ -2,6 +2,7 @@ import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { describeUnreachable } from '../../base/node-name.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import { queueMicrotask, wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
@@ -124,7 +125,7 @@ export class ServiceClient {
           : `it runs on ${this.node}`
       return new TsunagiError(
         'ERR_TIMEOUT',
-        `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${why}`,
+        `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${explainStall(timeout) ?? why}`,
       )
     }
 

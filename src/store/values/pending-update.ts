@@ -1,6 +1,7 @@
 import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Lifetime, SubmitOptions } from '../engine/engine.ts'
@@ -164,6 +165,11 @@ export class Update extends Pending<StoreEntry> implements Operation {
     return Math.max(0, this.#deadline - this.#core.clock.now())
   }
 
+  /** The timeout has expired, but its timer has not run yet, as happens after a pause. */
+  get isOverdue(): boolean {
+    return this.#timeout > 0 && this.timeLeft === 0
+  }
+
   start(): void {
     this.#host.start(this)
   }
@@ -194,7 +200,9 @@ export class Update extends Pending<StoreEntry> implements Operation {
   rejectWithTimeout(): void {
     const outcome = this.failure ? 'threw' : this.unchanged && 'returned noChange'
     let reason = outcome ? `: its function ${outcome} on a value that could not be confirmed as current` : ''
-    if (this.onSettled !== undefined) reason = ': its function did not finish'
+    const stall = explainStall(this.#timeout)
+    if (stall !== undefined) reason = `: ${stall}`
+    else if (this.onSettled !== undefined) reason = ': its function did not finish'
     else if (!outcome && this.losses > 0) reason = `: other writes to the key won ${this.losses} of its attempts`
 
     const code = this.isFromApplication && !this.isBeingWritten ? 'ERR_UPDATE_TIMEOUT' : 'ERR_TIMEOUT'

@@ -1,5 +1,6 @@
 import type { Clock } from '../../base/clock.ts'
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import { nextTurn } from '../../base/turn.ts'
 import { type Deferred, deferred, pause, withTimeout } from '../../base/wait.ts'
 import type { StoreEngine } from '../engine/engine.ts'
@@ -63,7 +64,7 @@ export class ReadBarrier {
       const { loader, missing, server } = this.#engine.status()
       const source = server?.address ?? loader
       const silence = source === undefined ? 'the store has no loader' : `${source} did not confirm it`
-      const reason = missing ?? (cause === undefined ? silence : errorMessage(cause))
+      const reason = missing ?? explainStall(timeout) ?? (cause === undefined ? silence : errorMessage(cause))
       return new TsunagiError('ERR_TIMEOUT', `a consistent read timed out after ${Math.round(timeout)} ms: ${reason}`, {
         cause,
       })

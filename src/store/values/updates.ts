@@ -138,7 +138,14 @@ export class Updates {
       const batch = new UpdateBatch(this.#core, this.#functions, current, declined)
       queue.unshift(...(await batch.run(updates)))
       const { results } = batch
-      if (results.length > 0) {
+      if (results.at(-1)?.update.isOverdue) {
+        // A write without any time would have an unknown outcome. The earlier updates are overdue as well.
+        for (const { update } of results) {
+          update.isBeingWritten = false
+          update.rejectWithTimeout()
+        }
+        queue.unshift(...[...declined].filter(({ isSettled }) => !isSettled))
+      } else if (results.length > 0) {
         await this.#submit(key, current, results)
         for (const update of declined) update.confirm()
       } else if (declined.size > 0) queue.unshift(...(await this.#validateDeclined(key, current, [...declined])))

@@ -99,6 +99,11 @@ export class VoterReplica extends VoterCopy {
     return reason === undefined ? other.slice(2) || undefined : reason + other
   }
 
+  /** Why writes fail although the store has a leader: none of the nodes in the `loader` option is connected. */
+  get absentLoader(): string | undefined {
+    return this.loaderRefusal((name) => this.isConnected(name))?.message
+  }
+
   #explainNoLeader(): string | undefined {
     const { currentTerm, options, voters } = this
     if (this.holdReason !== undefined) return this.holdReason
