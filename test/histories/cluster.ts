@@ -26,6 +26,8 @@ export interface ClusterOptions {
   readonly members?: readonly number[]
   /** Where embedded stores keep their data. By default, each host has its own state directory. */
   readonly storage?: 'shared' | 'memory'
+  /** Each node has its own host name, as on separate machines, so none can prove that another has exited. */
+  readonly areApart?: boolean
   readonly startServer?: StartServer
   readonly keep?: 'none'
   /** All nodes have one name, so they share only the server. */
@@ -173,7 +175,10 @@ export class Cluster implements AsyncDisposable {
       'FAKETIME_CACHE_DURATION=1',
       'FAKETIME_DONT_FAKE_MONOTONIC=1',
     ]
-    const within = [...this.network.inside(host), 'env', ...faketime]
+    const renamed = this.#options.areApart
+      ? ['unshare', '--uts', 'sh', '-c', `hostname n${host} && exec "$@"`, 'sh']
+      : []
+    const within = [...this.network.inside(host), ...renamed, 'env', ...faketime]
     const args = [join(this.#directory, 'node.mjs'), JSON.stringify(config)]
     const env = { XDG_STATE_HOME: this.#path('disk', storage === 'shared' ? 0 : host) }
     this.#nodes.set(host, { id, process: startNodeProcess(args, { within, env }) })

@@ -20,8 +20,10 @@ const SHARD_FAULTS = ['reshard', 'reshardSlowly', 'switchOver', 'killPrimary', '
 const DISK_FAULTS = ['wipe', 'diskError', 'diskStall', 'allDisks'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 const EMBEDDED_FAULTS = [...DURABLE_FAULTS, ...DISK_FAULTS] as const
+const PAIR_FAULTS = EMBEDDED_FAULTS.filter((fault) => fault !== 'bridge')
 
 const base = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS] } as const
+const apart = { ...base, areApart: true } as const
 const onServer = { ...base, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS, ...DATABASE_FAULTS] }
 const onPostgres = { ...onServer, startServer: startPostgres, faults: [...onServer.faults, ...POSTGRES_FAULTS] }
 const onCluster = (tool: 'redis-server' | 'valkey-server'): Setup => ({
@@ -38,13 +40,15 @@ const namesakes = {
 } as const
 
 export const SETUPS: Readonly<Record<string, Setup>> = {
-  'embedded-default': { ...base, size: 3, faults: EMBEDDED_FAULTS },
+  'embedded-default': { ...apart, size: 3, faults: EMBEDDED_FAULTS },
   // One node is a learner, so votes move.
-  'embedded-four': { ...base, size: 4, faults: EMBEDDED_FAULTS },
-  'embedded-pair': { ...base, size: 2, faults: EMBEDDED_FAULTS.filter((fault) => fault !== 'bridge') },
+  'embedded-four': { ...apart, size: 4, faults: EMBEDDED_FAULTS },
+  'embedded-pair': { ...base, size: 2, faults: PAIR_FAULTS },
+  // Without the proof of its exit, a wiped voter of two needs a recovery.
+  'embedded-pair-apart': { ...apart, size: 2, faults: PAIR_FAULTS.filter((fault) => fault !== 'wipe') },
   'embedded-shared-directory': { ...base, size: 3, storage: 'shared', faults: DURABLE_FAULTS },
-  'embedded-memory': { ...base, size: 3, storage: 'memory', faults: [...PROCESS_FAULTS, ...PARTITIONS] },
-  'embedded-members': { ...base, size: 4, members: [1, 2, 3], faults: [...EMBEDDED_FAULTS, 'changeMembers'] },
+  'embedded-memory': { ...apart, size: 3, storage: 'memory', faults: [...PROCESS_FAULTS, ...PARTITIONS] },
+  'embedded-members': { ...apart, size: 4, members: [1, 2, 3], faults: [...EMBEDDED_FAULTS, 'changeMembers'] },
   'server-postgres': onPostgres,
   'server-postgres-keep-none': { ...onPostgres, keep: 'none' },
   'server-redis': { ...onServer, startServer: startRedis },
