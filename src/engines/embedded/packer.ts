@@ -37,8 +37,6 @@ export interface Codec {
   version(value: Version): Version
   /** A term, encoded as a version with index 0. */
   term(value: RaftTerm): RaftTerm
-  /** A value's origin, if it differs from the value's version. The value's key must be the next field. */
-  origin(value: Version | undefined): Version | undefined
   list<T>(values: readonly T[], format: Format<T>): readonly T[]
   maybe<T>(value: T | undefined, format: Format<T>): T | undefined
   /** A nested object. */
@@ -219,13 +217,6 @@ export class Packer implements Codec {
     return value
   }
 
-  /** A zero marks an origin: a key cannot be empty, so its length is never 0. */
-  origin(value: Version | undefined): Version | undefined {
-    if (value === undefined) return undefined
-    this.u8(0)
-    return this.version(value)
-  }
-
   list<T>(values: readonly T[], format: Format<T>): readonly T[] {
     this.integer(values.length)
     for (const value of values) format(this, value)
@@ -373,12 +364,6 @@ export class Unpacker implements Codec {
   term(): RaftTerm {
     const { epoch, loader } = this.version()
     return { epoch, loader }
-  }
-
-  origin(): Version | undefined {
-    if (this.#bytes[this.#at] !== 0) return undefined
-    this.#at++
-    return this.version()
   }
 
   list<T>(_: readonly T[], format: Format<T>): readonly T[] {

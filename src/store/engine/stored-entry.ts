@@ -258,7 +258,6 @@ const JUST_USED = 2 ** 30
 
 /** Rarely used fields, kept in a separate object to save memory. */
 interface RareFields {
-  readonly origin: Version
   readonly owner: number | undefined
   reportedIn: number
 }
@@ -293,7 +292,6 @@ export class StoredEntry implements Entry {
     bytes: Uint8Array | number,
     staleAt: number | undefined,
     expiresAt: number | undefined,
-    origin = version,
   ) {
     this.#reader = reader
     this.key = key
@@ -305,18 +303,9 @@ export class StoredEntry implements Entry {
     this.staleAt = owner === undefined ? staleAt : expiresAt
     this.expiresAt = expiresAt
 
-    // Identity: an equal copy of the version only costs a little memory.
-    if (owner !== undefined || origin !== version) this.#rare = { origin, owner, reportedIn: 0 }
+    if (owner !== undefined) this.#rare = { owner, reportedIn: 0 }
     if (typeof this.#bytes === 'number') this.#value = undefined
     else if (this.#bytes.length > SMALL_VALUE_BYTES) reader.loaded?.(this)
-  }
-
-  /**
-   * The version of the write that produced the value. It differs from `version` only if a merge of 1.x has rewritten the
-   * value.
-   */
-  get origin(): Version {
-    return this.#rare?.origin ?? this.version
   }
 
   /** See {@link ownerId}. Undefined if the value is not ephemeral. */
@@ -330,7 +319,7 @@ export class StoredEntry implements Entry {
   }
 
   set reportedIn(report: number) {
-    this.#rare ??= { origin: this.version, owner: undefined, reportedIn: 0 }
+    this.#rare ??= { owner: undefined, reportedIn: 0 }
     this.#rare.reportedIn = report
   }
 
@@ -374,7 +363,6 @@ export class StoredEntry implements Entry {
     const isIdentical =
       other !== undefined &&
       this.version.equals(other.version) &&
-      this.origin.equals(other.origin) &&
       this.staleAt === other.staleAt &&
       this.expiresAt === other.expiresAt &&
       this.owner === other.owner &&

@@ -61,12 +61,8 @@ const expire: Operation = { kind: 'expire', expired: [{ key: 'k', version }] }
 const merge: Operation = {
   kind: 'merge',
   writes: [
-    { key: 'k', bytes, ...times, origin: older },
-    { key: 'l', bytes: undefined, ...forever, origin: undefined },
-  ],
-  discarded: [
-    { key: 'k', version, bytes },
-    { key: 'm', version: older, bytes: undefined },
+    { key: 'k', bytes, ...times },
+    { key: 'l', bytes: undefined, ...forever },
   ],
   vector,
   sessions,
@@ -104,7 +100,7 @@ const compareReply = (step: CompareStep): ReplicaMessage => ({ kind: 'compare-re
 const snapshot = { kind: 'snapshot', term, id: 2, lastIncluded: version } as const
 const values = [
   new StoredEntry(reader, 'k', version, bytes, times.staleAt, times.expiresAt),
-  new StoredEntry(reader, 'merged', version, bytes, undefined, undefined, older),
+  new StoredEntry(reader, 'merged', version, bytes, undefined, undefined),
 ]
 
 /** Each message between stores. */
@@ -152,7 +148,7 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
   ],
   [
     'append, a merge',
-    '01030003614068000301ac027a01030003614068ad0280d095ffbc3100056240682331070603020002000362406814016b0103836101e1a499ffbc31c9ac99ffbc31016c00000002016b0301ac020383610100020314016d02031400020301ac02020314010206030702031402010000080301ac020001016b01020314090301ac020001016c00ac02ab0200000000004a9340010500',
+    '01030003614068000301ac026201030003614068ad0280d095ffbc310005624068233107060302016b0103836101e1a499ffbc31c9ac99ffbc31016c00000000020301ac0202000362406814010206030702031402010000080301ac020001016b01020314090301ac020001016c00ac02ab0200000000004a9340010500',
     appendOf(merge),
   ],
   [
@@ -200,7 +196,7 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
   ['timeout-now', '0503000361406800', { kind: 'timeout-now', term }],
   [
     'snapshot',
-    '060300036140680002000301ac0202016b0301ac0203836101e1a499ffbc31c9ac99ffbc310002000362406814066d65726765640301ac0203836101000000',
+    '060300036140680002000301ac0202016b0301ac0203836101e1a499ffbc31c9ac99ffbc31066d65726765640301ac0203836101000000',
     { ...snapshot, index: 0, entries: values, last: undefined },
   ],
   [

@@ -8,7 +8,6 @@ import type { TableState } from '../replication/log/snapshot.ts'
 import { Table } from '../replication/log/table.ts'
 import { TableEntries } from '../replication/log/table-entries.ts'
 import { type Steps, withRoots } from '../sliced-task.ts'
-import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
 import { type Gap, GapDetector } from './gap-detector.ts'
 import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, readRecords } from './records.ts'
 
@@ -147,9 +146,8 @@ function* readTable(path: string, { reader, shareWith }: DiskReadOptions): Steps
 
     count += record.values.length
     for (const value of record.values) {
-      const previous = entries.get(value.key)
-      const entry = takeOrigin(value, previous, reader).orIdentical(shareWith?.get(value.key))
-      entries.replace(value.key, previous, entry)
+      // In a table from 1.x, a merged value follows an empty one with the same key, and replaces it.
+      entries.add(value.orIdentical(shareWith?.get(value.key)))
     }
   })
 
@@ -223,7 +221,7 @@ class LogReplay {
     if (start === undefined || start > log.last.sequence + 1) return
 
     if (start <= log.last.sequence) log.truncate(start - 1)
-    for (const entry of entries) log.append(takeMergeOrigins(entry))
+    for (const entry of entries) log.append(entry)
   }
 
   #applyCommitted(): void {

@@ -7,7 +7,6 @@ import { type LogEntry, sizeOf } from '../replication/log/log.ts'
 import type { Snapshot } from '../replication/log/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
 import { CopyFile } from './copy-file.ts'
-import { withMergeOrigins, withOrigin } from './disk-origins.ts'
 import {
   currentFileNames,
   type DirectoryContents,
@@ -409,7 +408,7 @@ export class Disk {
 
     let size = 0
     while (!state.done) {
-      const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES).flatMap(withOrigin)
+      const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES)
       size += values.length
       await write({ kind: 'values', values })
     }
@@ -443,7 +442,7 @@ function entryRecords(entries: readonly LogEntry[]): Buffer[] {
   for (let start = 0, end = 0; start < entries.length; start = end) {
     for (let bytes = 0; end < entries.length && bytes < TARGET_RECORD_BYTES; end++)
       bytes += sizeOf(entries[end] as LogEntry)
-    records.push(frameRecord({ kind: 'entries', entries: entries.slice(start, end).map(withMergeOrigins) }))
+    records.push(frameRecord({ kind: 'entries', entries: entries.slice(start, end) }))
   }
   return records
 }

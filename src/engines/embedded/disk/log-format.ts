@@ -3,7 +3,6 @@ import type { TermProgress, Version } from '../../../store/engine/version.ts'
 import { bytes, type Format, flag, type Kinds, PackError, union, version } from '../packer.ts'
 import type { Configuration, TableHeader, VoterInfo } from '../replication/log/configuration.ts'
 import type {
-  Discarded,
   Increment,
   LogEntry,
   MergedWrite,
@@ -93,23 +92,19 @@ const write: Format<Write> = (io, { key, bytes: value, ttl, stale, expected }) =
   expected: expectation(io, expected),
 })
 
-const mergedWrite: Format<MergedWrite> = (io, { origin, key, bytes: value, staleAt, expiresAt }) => ({
-  origin: io.origin(origin),
+const mergedWrite: Format<MergedWrite> = (io, { key, bytes: value, staleAt, expiresAt }) => ({
   key: io.key(key),
   bytes: io.maybe(value, bytes),
   staleAt: io.optional(staleAt),
   expiresAt: io.optional(expiresAt),
 })
 
-const NO_BYTES = new Uint8Array()
-
-/** A deletion is encoded with zero bytes, plus an origin that distinguishes it from an empty value. */
-const discarded: Format<Discarded> = (io, { key, version, bytes }) => {
-  const origin = io.origin(bytes === undefined ? version : undefined)
-  const rest = { key: io.key(key), version: io.version(version) }
-  const value = io.bytes(bytes ?? NO_BYTES)
-  return { ...rest, bytes: origin === undefined ? value : undefined }
-}
+/** A value that lost a merge. It is read, and dropped. */
+const discarded: Format<Pick<StoredEntry, 'key' | 'version' | 'bytes'>> = (io, given) => ({
+  key: io.key(given.key),
+  version: io.version(given.version),
+  bytes: io.bytes(given.bytes),
+})
 
 type Configure = Extract<Operation, { readonly kind: 'configure' }>
 
@@ -117,13 +112,11 @@ const operations: Kinds<Exclude<Operation, Configure>> = {
   none: () => ({ kind: 'none' }),
   write: (io, { writes }) => ({ kind: 'write', writes: io.list(writes, write) }),
   expire: (io, { expired }) => ({ kind: 'expire', expired: io.list(expired, keyVersion) }),
-  merge: (io, given) => ({
-    kind: 'merge',
-    writes: io.list(given.writes, mergedWrite),
-    discarded: io.list(given.discarded, discarded),
-    vector: vector(io, given.vector),
-    sessions: sessions(io, given.sessions),
-  }),
+  merge(io, given) {
+    const writes = io.list(given.writes, mergedWrite)
+    io.list([], discarded)
+    return { kind: 'merge', writes, vector: vector(io, given.vector), sessions: sessions(io, given.sessions) }
+  },
 }
 
 /** A write with `isComputed` has a separate tag. */
@@ -167,8 +160,6 @@ const lifetime: Format<StoredEntry['lifetime']> = (io, { staleAt, expiresAt }) =
 
 /** A table entry. */
 export const stored: Format<StoredEntry> = (io, value) => {
-  // Identity: an equal copy of the version only takes more space.
-  const origin = io.origin(value.origin === value.version ? undefined : value.origin)
   const key = io.key(value.key)
   const version = io.version(value.version)
   const view = io.bytes(value.bytes)
@@ -176,5 +167,5 @@ export const stored: Format<StoredEntry> = (io, value) => {
   const { reader } = io
   if (reader === undefined) return value
   const bytes = reader.skips?.(key, view.length) ? view.length : view
-  return new StoredEntry(reader, key, version, bytes, staleAt, expiresAt, origin)
+  return new StoredEntry(reader, key, version, bytes, staleAt, expiresAt)
 }

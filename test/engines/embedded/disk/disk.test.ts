@@ -95,32 +95,6 @@ describe('a disk', () => {
     expect(third.saved?.entries[1]?.operation).toEqual(entry(2, 'other').operation)
   })
 
-  it('keeps the origins of merged values, in a table and in a log', async () => {
-    const [origin, lost] = [new Version(1, 'b@h', 4), new Version(1, 'c@h', 5)]
-    const [position, bytes] = [new Version(2, 'a@h', 10), new Uint8Array([1])]
-    const values = [
-      new StoredEntry(reader, 'k', position, bytes, undefined, undefined, origin),
-      new StoredEntry(reader, 'l', position, bytes, undefined, undefined),
-    ]
-    const state = new Snapshot(1, new Map(values.map((each) => [each.key, each])), position, [], [], () => {})
-    const lifetime = { staleAt: undefined, expiresAt: undefined }
-    const writes = [
-      { key: 'k', bytes, ...lifetime, origin },
-      { key: 'l', bytes: undefined, ...lifetime, origin: undefined },
-    ]
-    const discarded = [{ key: 'k', version: lost, bytes }]
-    const merge = { ...entry(11), operation: { kind: 'merge', writes, discarded, vector: [], sessions: [] } } as const
-    const { disk } = open()
-    await disk.write([save([], state, meta(2)), save([merge])])
-    await disk.close()
-    const { saved } = open()
-    expect(Array.from(saved?.state?.entries.values() ?? [], (each) => [each.key, each.version, each.origin])).toEqual([
-      ['k', position, origin],
-      ['l', position, position],
-    ])
-    expect(saved?.entries[0]?.operation).toEqual(merge.operation)
-  })
-
   it('reads the files of version 0.2.0', () => {
     for (const [name, hex] of vectors.files) writeFileSync(join(directory, name), hex, 'hex')
     const { saved, damage } = open()
@@ -131,15 +105,13 @@ describe('a disk', () => {
         .next(10, 1000)
         .map((value) => [value.key, value]),
     )
-    // Discarded deletions are not on disk: they are only reported once.
-    const kept = vectors.entries.map(({ operation, ...rest }) => {
-      if (operation.kind !== 'merge') return { ...rest, operation }
-      const discarded = operation.discarded.filter(({ bytes }) => bytes !== undefined)
-      return { ...rest, operation: { ...operation, discarded } }
-    })
     expect(damage).toBeUndefined()
     const state = { lastIncluded, entries: TableEntries.of(entries), vector, sessions }
-    expect(saved).toEqual({ meta: { currentTerm: vectors.meta.currentTerm, recovered: true }, state, entries: kept })
+    expect(saved).toEqual({
+      meta: { currentTerm: vectors.meta.currentTerm, recovered: true },
+      state,
+      entries: vectors.entries,
+    })
     for (const [key, { bytes }] of entries) expect(saved?.state?.entries.get(key)?.bytes).toEqual(bytes)
   })
 

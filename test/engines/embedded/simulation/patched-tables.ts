@@ -28,5 +28,5 @@ export class PatchedTables {
 }
 
 function describeEntries(entries: readonly StoredEntry[]): string[] {
-  return entries.map((each) => `${each.key} ${each.version} ${each.origin} ${each.expiresAt} ${each.value}`).sort()
+  return entries.map((each) => `${each.key} ${each.version} ${each.expiresAt} ${each.value}`).sort()
 }

@@ -433,9 +433,13 @@ class VoterSchedule implements SimulationObserver {
   #checkNothingLost(): void {
     const leaders = this.#all.filter(({ replica }) => replica.acceptsWrites && replica.isCurrent)
     if (leaders.length > 1) this.#fail(`connected nodes keep two histories: ${this.#describe()}`)
-    for (const { client, replica } of this.#all) {
-      if (replica.leader === undefined && replica.missing === undefined) this.#fail(`${client} gives no reason`)
-    }
+    // A node that has only just lost its leader gives no reason yet.
+    const silent = new Set(this.#all)
+    this.#runUntil(() => {
+      for (const process of silent) if (process.replica.leader ?? process.replica.missing) silent.delete(process)
+      return silent.size === 0
+    })
+    for (const { client } of silent) this.#fail(`${client} gives no reason`)
     for (const key of this.#acknowledged) {
       if (this.#directories.some(({ disk }) => disk.has(key))) continue
       if (!this.#exposed.has(key)) this.#fail(`${key} is on no disk`)

@@ -135,14 +135,6 @@ export function isEphemeralWrite({ stale }: Write): boolean {
   return isOwner(stale)
 }
 
-/** A value, or a deletion, that lost a conflict in a {@link MergeOperation}. */
-export interface Discarded {
-  readonly key: string
-  readonly version: Version
-  /** Undefined for a deletion. */
-  readonly bytes: Uint8Array | undefined
-}
-
 /** The state of one key after a merge. The value keeps its original expiry times. */
 export interface MergedWrite {
   readonly key: string
@@ -150,8 +142,6 @@ export interface MergedWrite {
   readonly bytes: Uint8Array | undefined
   readonly staleAt: number | undefined
   readonly expiresAt: number | undefined
-  /** See `StoredEntry.origin`. Undefined if the key is deleted. */
-  readonly origin: Version | undefined
 }
 
 /**
@@ -186,7 +176,6 @@ export const NO_WRITE: Operation = { kind: 'write', writes: [] }
 export interface MergeOperation {
   readonly kind: 'merge'
   readonly writes: readonly MergedWrite[]
-  readonly discarded: readonly Discarded[]
   readonly vector: readonly TermProgress[]
   readonly sessions: readonly SessionState[]
 }
@@ -242,7 +231,6 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
     case 'merge': {
       let bytes = 64
       for (const write of operation.writes) bytes += 32 + write.key.length + (write.bytes?.length ?? 0)
-      for (const lost of operation.discarded) bytes += 32 + lost.key.length + (lost.bytes?.length ?? 0)
       return bytes + 40 * operation.vector.length + 100 * operation.sessions.length
     }
     case 'expire': {

@@ -59,22 +59,15 @@ export class TableEntries extends Map<string, StoredEntry> {
       return
     }
     this.#bytes += (entry?.size ?? 0) - (previous?.size ?? 0)
-    if (recordCount(entry) !== recordCount(previous))
+    if (entry === undefined || previous === undefined)
       this.#extraStoredBytes += extraStoredBytes(entry) - extraStoredBytes(previous)
     if (entry?.owner !== undefined) this.#ephemeral.set(key, entry)
     else if (previous?.owner !== undefined) this.#ephemeral.delete(key)
   }
 }
 
-/** How many records an entry takes in a table file. A merged value has a second one for its origin. */
-function recordCount(entry: StoredEntry | undefined): number {
-  if (entry === undefined) return 0
-  // Identity: `withOrigin` decides in the same way.
-  return entry.origin === entry.version ? 1 : 2
-}
-
 /** What a file needs beyond `StoredEntry.size`, which counts the key only once, and in characters. */
 function extraStoredBytes(entry: StoredEntry | undefined): number {
   if (entry === undefined) return 0
-  return recordCount(entry) * (STORED_OVERHEAD_BYTES + Buffer.byteLength(entry.key)) - entry.key.length
+  return STORED_OVERHEAD_BYTES + Buffer.byteLength(entry.key) - entry.key.length
 }

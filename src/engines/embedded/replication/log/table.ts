@@ -303,9 +303,9 @@ export class Table {
     return new StoredEntry(this.#reader, key, version, bytes as Uint8Array, staleAt, expiresAt)
   }
 
-  #merge({ key, bytes, staleAt, expiresAt, origin }: MergedWrite, version: Version): void {
+  #merge({ key, bytes, staleAt, expiresAt }: MergedWrite, version: Version): void {
     const entry =
-      bytes === undefined ? undefined : new StoredEntry(this.#reader, key, version, bytes, staleAt, expiresAt, origin)
+      bytes === undefined ? undefined : new StoredEntry(this.#reader, key, version, bytes, staleAt, expiresAt)
     this.#set(key, entry, version, 'resync')
   }
 

@@ -22,7 +22,7 @@ const writesOf = (...operations: Operation[]): Write[] =>
 
 function merge(key: string): Operation {
   const write = { key, bytes: Uint8Array.of(1), staleAt: undefined, expiresAt: undefined, origin: at('1b:1') }
-  return { kind: 'merge', writes: [write], discarded: [], vector: [], sessions: [] }
+  return { kind: 'merge', writes: [write], vector: [], sessions: [] }
 }
 
 it.each<[string, Operation]>([

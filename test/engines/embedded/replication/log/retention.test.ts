@@ -68,13 +68,12 @@ it("reconnecting nodes are kept an eighth of the table's size, between a minimum
 
 it("an operation's size includes all of its keys and values", () => {
   const [key, bytes, version] = ['k'.repeat(1000), new Uint8Array(1000), at('1a:1')]
-  const merge = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] } as const
+  const merge = { kind: 'merge', writes: [], vector: [], sessions: [] } as const
   const operations: Operation[] = [
     { kind: 'expire', expired: [{ key, version }] },
     { ...merge, writes: [{ key, bytes, staleAt: undefined, expiresAt: undefined, origin: version }] },
-    { ...merge, discarded: [{ key, bytes, version }] },
   ]
-  expect(operations.map((operation) => Math.floor(sizeOf({ operation }) / 1000))).toEqual([1, 2, 2])
+  expect(operations.map((operation) => Math.floor(sizeOf({ operation }) / 1000))).toEqual([1, 2])
 })
 
 describe('an applied entry', () => {

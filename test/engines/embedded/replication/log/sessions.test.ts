@@ -13,7 +13,7 @@ function createTable() {
   const apply = (version: string, request: number, floor: number, operation = put('k')) =>
     table.apply({ version: at(version), at: 0, client: 'c', request, floor, operation })
   const mergeSession = (version: string, session: SessionState) => {
-    const operation: Operation = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [session] }
+    const operation: Operation = { kind: 'merge', writes: [], vector: [], sessions: [session] }
     table.apply({ version: at(version), at: 0, client: '', request: 0, floor: 0, operation })
   }
   return { table, apply, mergeSession }

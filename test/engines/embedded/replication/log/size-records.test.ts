@@ -15,7 +15,7 @@ it('other internal keys are not size records, so they count as data', () => {
 it("a size record from 1.x is hidden, and does not count toward a table's size even if it is rewritten", () => {
   const table = new Table({ read: () => true }, { change() {}, replaced() {} })
   const record = { key: KEY, bytes: Uint8Array.of(1), staleAt: undefined, expiresAt: undefined, origin: at('1a:1') }
-  const operation: Operation = { kind: 'merge', writes: [record], discarded: [], vector: [], sessions: [] }
+  const operation: Operation = { kind: 'merge', writes: [record], vector: [], sessions: [] }
   for (const entry of entries('1a:2', '1a:3')) table.apply({ ...entry, operation })
 
   expect(table.read(KEY)).toBeDefined()

@@ -24,7 +24,7 @@ function setUp() {
   return { table, apply, changes, replaced }
 }
 
-const MERGE = { kind: 'merge', writes: [], discarded: [], vector: [], sessions: [] } as const
+const MERGE = { kind: 'merge', writes: [], vector: [], sessions: [] } as const
 
 it('a put and a deletion are changes, unless the deleted key is missing', () => {
   const { apply, changes } = setUp()
@@ -61,16 +61,16 @@ it('the search for the changes of a snapshot can pause every 256 keys, even if n
   expect(replaced).toEqual([new Array(3 + 2).fill(undefined)])
 })
 
-it("a table's stored size counts keys in bytes and merged values' origins, and returns to zero", () => {
+it("a table's stored size counts keys in bytes, and returns to zero", () => {
   const { table, apply } = setUp()
   const [key, bytes] = ['繋'.repeat(100), new Uint8Array(1000)]
-  const merged = { ...MERGE, writes: [{ key, bytes, staleAt: undefined, expiresAt: undefined, origin: at('1b:1') }] }
+  const merged = { ...MERGE, writes: [{ key, bytes, staleAt: undefined, expiresAt: undefined }] }
   const sizes = [put(key, { bytes }), merged, put(key, { bytes }), put(key, { bytes: undefined })].map((operation) => {
     apply(operation)
     return table.storedBytes
   })
   const recordBytes = 24 + 300
-  expect(sizes).toEqual([1000 + recordBytes, 1000 + 2 * recordBytes, 1000 + recordBytes, 0])
+  expect(sizes).toEqual([1000 + recordBytes, 1000 + recordBytes, 1000 + recordBytes, 0])
 })
 
 it('an overwritten key still counts as recently read', () => {
@@ -132,7 +132,7 @@ it('a merge in a log from 1.x can delete a key', () => {
   apply(put('k'))
   apply({
     ...MERGE,
-    writes: [{ key: 'k', bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }],
+    writes: [{ key: 'k', bytes: undefined, staleAt: undefined, expiresAt: undefined }],
   })
   expect([table.size, changes.at(-1)]).toMatchObject([0, { cause: 'resync', entry: undefined }])
 })

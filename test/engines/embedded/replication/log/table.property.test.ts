@@ -68,8 +68,8 @@ function randomOperation(random: Random, sequence: number, values: Map<string, V
     case 'merge': {
       const expiresAt = sequence + random.below(20)
       values.set(key, { ...value, expiresAt })
-      const writes = [{ key, bytes, staleAt: expiresAt, expiresAt, origin: new Version(1, 'b', sequence) }]
-      return { kind: 'merge', writes, discarded: [], vector: [], sessions: [] }
+      const writes = [{ key, bytes, staleAt: expiresAt, expiresAt }]
+      return { kind: 'merge', writes, vector: [], sessions: [] }
     }
     case 'expire': {
       // The key may have been written again since the leader decided to remove it.

@@ -50,7 +50,7 @@ describe('the sessions of a table', () => {
     apply('client', 2)
 
     const sessions = [{ client: 'client', floor: 0, outcomes: [] }]
-    apply('', 0, { kind: 'merge', writes: [], discarded: [], vector: [], sessions })
+    apply('', 0, { kind: 'merge', writes: [], vector: [], sessions })
     expect(apply('client', 1)).toBeUndefined()
   })
 
@@ -66,7 +66,7 @@ describe('the sessions of a table', () => {
 it("a table has seen the other side's writes once a merge has added its vector", () => {
   const table = Table.detached({ read: () => 1 }, undefined)
   const theirs = new Version(1, 'b', 7)
-  const operation: Operation = { kind: 'merge', writes: [], discarded: [], vector: [theirs], sessions: [] }
+  const operation: Operation = { kind: 'merge', writes: [], vector: [theirs], sessions: [] }
 
   table.apply({ version: new Version(2, 'a', 1), at: 0, client: '', request: 0, floor: 0, operation })
 

@@ -67,7 +67,7 @@ describe("a directory's summary", () => {
   })
 
   it('includes what a merge of 1.x has brought', () => {
-    const merge: Operation = { kind: 'merge', writes: [], discarded: [], vector: [at('1c:9')], sessions: [] }
+    const merge: Operation = { kind: 'merge', writes: [], vector: [at('1c:9')], sessions: [] }
     expect(summarize({ meta, state, entries: withOperation('2b:6', merge) }).vector.covers(at('1c:9'))).toBe(true)
   })
 })
