@@ -47,11 +47,9 @@ export class Writes {
       (write) => writeStep(write, context.terms),
       ({ key, value }) => value?.length ?? key.length,
     )
-    const fence =
-      options.fence === undefined ? undefined : (this.#fenceStep(options) ?? (await this.#findFence(options)))
+    const fences = this.#fenceSteps(options) ?? (await this.#findFences(options))
 
-    const steps = [BEGIN]
-    if (fence !== undefined) steps.push(fence)
+    const steps = [BEGIN, ...fences]
     if (guard !== undefined) steps.push(guard)
     // These run even if a version check fails, as it does when a missing key is taken.
     for (const step of this.#invalidations(writes)) steps.push(step)
@@ -66,7 +64,7 @@ export class Writes {
 
     for (let i = 1; i < firstChange; i++) {
       if (results[i] === '' || steps[i]?.op !== Op.check) continue
-      if (steps[i] === fence) throw lockLost(options)
+      if (i <= fences.length) throw lockLost(fences[i - 1]?.number)
       const { key } = steps[i] as WriteStep
       const current = results[i] === '0' ? undefined : toVersion(Number(results[i]))
       throw new StoreError('ERR_VERSION', `${JSON.stringify(key)} does not have the expected version`, { key, current })
@@ -77,13 +75,13 @@ export class Writes {
 
   /** See `StoreEngine.increment`. */
   async increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined> {
-    const steps = incrementSteps(key, by, options)
+    const steps = incrementSteps(key, by, options, this.#fenceSteps(options) ?? (await this.#findFences(options)))
     return counterOf(steps, await this.#run(steps, options))?.value
   }
 
   /** See `RemoteValues.increment`. */
   async incrementWithExpiry(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
-    const steps = incrementSteps(key, by, options)
+    const steps = incrementSteps(key, by, options, this.#fenceSteps(options) ?? (await this.#findFences(options)))
     return counterOf(steps, await this.#run(steps, options))
   }
 
@@ -144,24 +142,38 @@ export class Writes {
     return deletions.map(({ key }) => ({ op: Op.delete, key: LEASE_PREFIX + key }))
   }
 
-  /** A fencing token is the version of its holder's key, so a fenced write is conditional on that key. */
-  #fenceStep({ fence = 0 }: SubmitOptions): WriteStep | undefined {
-    const key = this.#feed.fences.get(fence)
-    return key === undefined ? undefined : { op: Op.check, key, number: fence }
+  /**
+   * A fencing token is the version of its holder's key, so a fenced write is conditional on that key. Returns undefined if
+   * this node does not know all of the holders.
+   */
+  #fenceSteps(options: SubmitOptions): WriteStep[] | undefined {
+    const steps: WriteStep[] = []
+    for (const fence of fencesOf(options)) {
+      const key = this.#feed.fences.get(fence)
+      if (key === undefined) return undefined
+      steps.push({ op: Op.check, key, number: fence })
+    }
+    return steps
   }
 
-  /** The token may belong to a lock that another node has only just acquired. */
-  async #findFence(options: SubmitOptions): Promise<WriteStep> {
+  /** A token may belong to a lock that another node has only just acquired. */
+  async #findFences(options: SubmitOptions): Promise<WriteStep[]> {
     await within(this.#session, options, 'got no reply', () => this.#feed.catchUp())
-    const step = this.#fenceStep(options)
-    if (step === undefined) throw lockLost(options)
-    return step
+    const steps = this.#fenceSteps(options)
+    if (steps === undefined) throw lockLost(fencesOf(options).find((fence) => !this.#feed.fences.has(fence)))
+    return steps
   }
 }
 
-function incrementSteps(key: string, by: number, options: EngineIncrementOptions): WriteStep[] {
+function fencesOf({ fence, enclosingFences = [] }: SubmitOptions): readonly number[] {
+  return fence === undefined ? enclosingFences : [fence, ...enclosingFences]
+}
+
+/** If one of `fences` fails, nothing is added. The store then falls back to `submit`, which reports the lost lock. */
+function incrementSteps(key: string, by: number, options: EngineIncrementOptions, fences: WriteStep[]): WriteStep[] {
   const add: WriteStep = { op: Op.add, key, number: by, ...toStoredLifetime(options) }
-  return options.keepsExpiry && add.ttl !== undefined ? addKeepingExpiry(add) : [BEGIN, add]
+  const begin = [BEGIN, ...fences]
+  return options.keepsExpiry && add.ttl !== undefined ? addKeepingExpiry(begin, add) : [...begin, add]
 }
 
 /**
@@ -170,10 +182,10 @@ function incrementSteps(key: string, by: number, options: EngineIncrementOptions
  * second runs unless the flag is set. The flag never outlives the transaction, and as a lease key, it is hidden from
  * the stores of every release.
  */
-function addKeepingExpiry(add: WriteStep): WriteStep[] {
+function addKeepingExpiry(begin: readonly WriteStep[], add: WriteStep): WriteStep[] {
   const flag = `${LEASE_PREFIX}\0created\0${add.key}`
-  const ifNew = [BEGIN, checkStep(add.key, 'absent'), add, writeStep({ kind: 'put', key: flag, value: 1 }, {})]
-  const otherwise = [BEGIN, checkStep(flag, 'absent'), { ...add, ttl: undefined }]
+  const ifNew = [...begin, checkStep(add.key, 'absent'), add, writeStep({ kind: 'put', key: flag, value: 1 }, {})]
+  const otherwise = [...begin, checkStep(flag, 'absent'), { ...add, ttl: undefined }]
   return [...ifNew, ...otherwise, BEGIN, { op: Op.delete, key: flag }]
 }
 
@@ -195,6 +207,6 @@ function hasStoredData(steps: readonly WriteStep[], results: readonly string[]):
   return steps.some(storesData) && steps.every(({ op }, i) => op !== Op.check || results[i] === '')
 }
 
-function lockLost({ fence }: SubmitOptions): StoreError {
+function lockLost(fence: number | undefined): StoreError {
   return new StoreError('ERR_LOCK_LOST', `no lock of this store is held with the fencing token ${fence}`)
 }

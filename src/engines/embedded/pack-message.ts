@@ -138,18 +138,27 @@ const compareStep = union<CompareStep>('step', {
 const ALL = 1
 const FENCE = 2
 const KEEPS_EXPIRY = 4
+const ENCLOSING = 8
 
-/** `client: name  request  floor  lease: optional  flags: u8  fence, with the flag FENCE  operation` */
+const fencingToken: Format<number> = (io, token) => io.integer(token)
+
+/**
+ * `client: name  request  floor  lease: optional  flags: u8  fence, with the flag FENCE
+ * enclosingFences: list, with the flag ENCLOSING  operation`
+ */
 const request: Format<Request> = (io, given) => {
   const client = io.name(given.client)
   const request = io.integer(given.request)
   const floor = io.integer(given.floor)
   const lease = io.optional(given.lease)
   const keeps = io.reader === undefined && keepsExpiry(given) ? KEEPS_EXPIRY : 0
-  const flags = io.u8((given.all ? ALL : 0) | (given.fence === undefined ? 0 : FENCE) | keeps)
-  if (flags > (ALL | FENCE | KEEPS_EXPIRY)) throw new PackError('unknown flags')
+  const fenced = (given.fence === undefined ? 0 : FENCE) | (given.enclosingFences === undefined ? 0 : ENCLOSING)
+  const flags = io.u8((given.all ? ALL : 0) | fenced | keeps)
+  if (flags > (ALL | FENCE | KEEPS_EXPIRY | ENCLOSING)) throw new PackError('unknown flags')
 
   const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
+  const enclosingFences =
+    (flags & ENCLOSING) === 0 ? undefined : io.list(given.enclosingFences as number[], fencingToken)
   let operation = io.part(given.operation as Parameters<typeof requested>[1], requested)
   if ((flags & KEEPS_EXPIRY) !== 0) {
     if (operation.kind !== 'increment') throw new PackError('unknown flags')
@@ -159,7 +168,7 @@ const request: Format<Request> = (io, given) => {
   if ((operation.kind !== 'write' && operation.kind !== 'increment') || client === '') {
     throw new PackError('a request is not a write of a client')
   }
-  return { client, request, floor, lease, fence, all: (flags & ALL) !== 0, operation }
+  return { client, request, floor, lease, fence, enclosingFences, all: (flags & ALL) !== 0, operation }
 }
 
 /** Whether a request has the flag `KEEPS_EXPIRY`. */

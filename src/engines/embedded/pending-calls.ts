@@ -150,14 +150,16 @@ export class PendingCalls {
   #submit(
     operation: Operation | Increment,
     key: string | undefined,
-    { durability = this.#context.options.durability, fence, ...limits }: SubmitOptions,
+    { durability = this.#context.options.durability, fence, enclosingFences, ...limits }: SubmitOptions,
     lease?: number,
   ): Promise<Written> {
     return new Promise((resolve, reject) => {
       if (this.#writes.size >= MAX_PENDING_WRITES) throw new TsunagiError('ERR_LIMIT', 'too many writes are pending')
       const request = ++this.#lastRequest
       this.#writes.add(request, key, limits, resolve, reject)
-      this.#handle(() => this.#replica.requests.submit(request, operation, { durability, lease, fence }))
+      this.#handle(() =>
+        this.#replica.requests.submit(request, operation, { durability, lease, fence, enclosingFences }),
+      )
     })
   }
 

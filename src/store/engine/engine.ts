@@ -133,9 +133,11 @@ export interface SubmitOptions extends WaitOptions {
   readonly durability?: Durability | undefined
   /**
    * A fencing token. The write succeeds only while the lock that issued it is still held, on any node. Otherwise it
-   * rejects with `ERR_LOCK_LOST`.
+   * rejects with `ERR_LOCK_LOST`. Inside a lock's function or a singleton, writes to the same store need no token.
    */
   readonly fence?: number | undefined
+  /** @internal The tokens of the locks that enclose the caller. An engine checks each of them like `fence`. */
+  readonly enclosingFences?: readonly number[] | undefined
 }
 
 /** A change to a value on this node. */

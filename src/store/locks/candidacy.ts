@@ -4,7 +4,8 @@ import type { Clock } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { pause } from '../../base/wait.ts'
 import type { RoleKind } from './candidates.ts'
-import type { LockHandle, RoleRequest, Roles } from './roles.ts'
+import type { RoleRequest } from './role-request.ts'
+import type { Roles } from './roles.ts'
 
 /** An attempt that lasts this long resets the retry backoff. */
 const BACKOFF_RESET_MS = 30_000
@@ -24,7 +25,7 @@ export class Candidacy {
     roles: Roles,
     clock: Clock,
     role: readonly [kind: RoleKind, name: string, isApplication?: boolean],
-    use: (handle: LockHandle) => Promise<void>,
+    use: (request: RoleRequest) => Promise<void>,
     failed: (error: unknown) => void,
   ) {
     this.#finished = withoutContext(() => this.#run(roles, clock, role, use, failed))
@@ -41,7 +42,7 @@ export class Candidacy {
     roles: Roles,
     clock: Clock,
     [kind, name, isApplication = false]: readonly [kind: RoleKind, name: string, isApplication?: boolean],
-    use: (handle: LockHandle) => Promise<void>,
+    use: (request: RoleRequest) => Promise<void>,
     failed: (error: unknown) => void,
   ): Promise<void> {
     const { signal } = this.#closing

@@ -62,10 +62,14 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
 
   /** The leader's node name, or undefined if there is no leader. */
   get node(): string | undefined {
+    this.#roles.checkLeases()
     return this.#holder?.node
   }
 
-  /** Whether this node is the leader. Prefer it to comparing names, which processes on a server engine can share. */
+  /**
+   * Whether this node is the leader. It checks the lease, so it is also right just after a pause. Prefer it to comparing
+   * names, which processes on a server engine can share.
+   */
   get isSelf(): boolean {
     return this.node === this.#self && !this.#roles.isHeldByNamesake('leader', this.name)
   }
@@ -75,6 +79,7 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
    * they fail if the leader has changed.
    */
   get fence(): number | undefined {
+    this.#roles.checkLeases()
     return this.#holder?.fence
   }
 

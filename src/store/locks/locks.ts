@@ -1,7 +1,10 @@
 import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
 import { checkGracePeriod, duration, integer, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
+import { runFenced } from '../values/lock-scope.ts'
+import type { StoreCore } from '../values/store-core.ts'
 import { checkDurability } from '../values/write-options.ts'
+import type { RoleRequest } from './role-request.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 
 const LOCK_TIMEOUTS = 'lock-timeouts'
@@ -21,7 +24,7 @@ export interface AcquiredLock extends LockHandle, AsyncDisposable {
 
 /** Implements both forms of `store.lock`. */
 export class Locks {
-  readonly #store: string
+  readonly #core: StoreCore
   readonly #defaultGracePeriod: number
   readonly #roles: Roles
   readonly #conditions: Conditions
@@ -29,20 +32,40 @@ export class Locks {
 
   /** @param isLate whether `node.leave()` has been called, and the incoming calls from before it have finished */
   constructor(
-    store: { readonly name: string; readonly gracePeriod: number },
+    core: StoreCore,
+    defaultGracePeriod: number,
     roles: Roles,
     conditions: Conditions,
     isLate: () => boolean,
   ) {
-    this.#store = store.name
-    this.#defaultGracePeriod = store.gracePeriod
+    this.#core = core
+    this.#defaultGracePeriod = defaultGracePeriod
     this.#roles = roles
     this.#conditions = conditions
     this.#isLate = isLate
   }
 
-  /** Holds a lock while `fn` runs. */
-  async run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options: HoldOptions = {}): Promise<T> {
+  /** Holds a lock while `fn` runs, and fences its writes. */
+  run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options?: HoldOptions): Promise<T> {
+    return this.#hold(name, (request) => runFenced(this.#core, request, () => fn(toHandle(request))), options)
+  }
+
+  /** Holds a lock until the caller releases it. */
+  async acquire(name: string, options?: HoldOptions): Promise<AcquiredLock> {
+    const [granted, finished] = [deferred<LockHandle>(), deferred()]
+    const hold = (request: RoleRequest): Promise<void> => {
+      granted.resolve(toHandle(request))
+      return finished.promise
+    }
+    const released = this.#hold(name, hold, options).catch(granted.reject)
+    const release = (): Promise<void> => {
+      finished.resolve()
+      return released
+    }
+    return { ...(await granted.promise), release, [Symbol.asyncDispose]: release }
+  }
+
+  async #hold<T>(name: string, run: (request: RoleRequest) => Promise<T>, options: HoldOptions = {}): Promise<T> {
     rejectUnknownOptions(options, ['concurrency', 'durability', 'gracePeriod', ...WAIT_OPTIONS])
     const { concurrency, durability, signal, timeout = DEFAULT_TIMEOUT_MS } = options
     if (concurrency !== undefined) checkConcurrency(concurrency, 'concurrency')
@@ -50,17 +73,13 @@ export class Locks {
     duration(timeout, 'timeout')
     const gracePeriod = checkGracePeriod(options.gracePeriod ?? this.#defaultGracePeriod, 'gracePeriod')
 
+    const store = this.#core.options.name
     const onTimeout = (holder: string, waitedMs: number, holderCount: number): void => {
-      recordLockTimeout(this.#conditions, this.#store, name, waitedMs, blame(holder, holderCount))
+      recordLockTimeout(this.#conditions, store, name, waitedMs, blame(holder, holderCount))
     }
-    const use = (handle: LockHandle): Promise<T> | T => {
-      if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${this.#store} ${name}`)
-      return fn({
-        fence: handle.fence,
-        get signal() {
-          return handle.signal
-        },
-      })
+    const use = (request: RoleRequest): Promise<T> => {
+      if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${store} ${name}`)
+      return run(request)
     }
     return this.#roles.hold('lock', name, use, {
       concurrency,
@@ -74,20 +93,14 @@ export class Locks {
       isApplication: true,
     })
   }
+}
 
-  /** Holds a lock until the caller releases it. */
-  async acquire(name: string, options?: HoldOptions): Promise<AcquiredLock> {
-    const [granted, finished] = [deferred<LockHandle>(), deferred()]
-    const hold = (handle: LockHandle): Promise<void> => {
-      granted.resolve(handle)
-      return finished.promise
-    }
-    const released = this.run(name, hold, options).catch(granted.reject)
-    const release = (): Promise<void> => {
-      finished.resolve()
-      return released
-    }
-    return { ...(await granted.promise), release, [Symbol.asyncDispose]: release }
+function toHandle(request: RoleRequest): LockHandle {
+  return {
+    fence: request.fence,
+    get signal() {
+      return request.signal
+    },
   }
 }
 

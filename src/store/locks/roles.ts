@@ -28,6 +28,7 @@ import {
   type Role,
   type RoleKind,
 } from './candidates.ts'
+import { RoleRequest } from './role-request.ts'
 
 const NEVER_ABORTED = new AbortController().signal
 /** The delay before a failed write of a candidate's key is retried. */
@@ -37,7 +38,10 @@ const CUT_OFF_HEARTBEATS = 2
 
 /** The handle passed to the holder of a lock or a singleton. */
 export interface LockHandle {
-  /** A fencing token that increases with each holder. Pass it to writes so that they fail once the lock is lost. */
+  /**
+   * A fencing token that increases with each holder. Writes to the lock's store from inside its function carry it
+   * automatically. Pass it to other writes, so that they fail once the lock is lost.
+   */
   readonly fence: number
   /**
    * Aborts with StoreError `ERR_LOCK_LOST` when this node loses the lock, or with `ERR_CLOSED` when the store closes.
@@ -91,70 +95,6 @@ const SERVER_LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   'no-loader': 'this node has lost its connection to the server',
 }
 
-/** What `leave()` adds to its warning when it gives up on the application's code under a role. */
-const OVERLAP_ADVICE: Readonly<Partial<Record<RoleKind, string>>> = {
-  lock: 'A job under a lock can now run twice, because another node can take the lock. To prevent that, give the lock a `gracePeriod` that covers the job, and start no jobs after calling leave(). If incoming calls start the jobs, also give leave() a `deadline` that covers one.',
-  singleton:
-    "A singleton's work can now run twice, because another node can start it. To prevent that, call `await singleton.close()` before leave().",
-}
-
-/** A local request for a role. It lasts from joining the role's queue until leaving it. */
-export class RoleRequest implements LockHandle {
-  readonly kind: RoleKind
-  readonly name: string
-  readonly #granted = deferred()
-  isApplication = false
-  gracePeriod = 0
-  /** Set once a leaving node waits for this request. Called when its code has stopped. */
-  onStopped: (() => void) | undefined
-  fence = 0
-  isAborted = false
-  /** The caller has a `timeout` of 0. */
-  isSingleAttempt = false
-  #reason: unknown
-  /** Created lazily, because most locks are held only briefly. */
-  #controller: AbortController | undefined
-
-  constructor(kind: RoleKind, name: string) {
-    this.kind = kind
-    this.name = name
-  }
-
-  /** Resolves when the role is granted. Rejects if the request is aborted first. */
-  get granted(): Promise<void> {
-    return this.#granted.promise
-  }
-
-  /** Describes the role in error messages. */
-  get description(): string {
-    return `the ${this.kind} ${JSON.stringify(this.name)}`
-  }
-
-  /** What it means if a leaving node gives up on this request, and how the application can prevent that. */
-  get overlapAdvice(): string | undefined {
-    return this.isApplication && this.fence > 0 ? OVERLAP_ADVICE[this.kind] : undefined
-  }
-
-  get signal(): AbortSignal {
-    this.#controller ??= new AbortController()
-    if (this.isAborted) this.#controller.abort(this.#reason)
-    return this.#controller.signal
-  }
-
-  grant(fence: number): void {
-    this.fence = fence
-    this.#granted.resolve()
-  }
-
-  abort(reason: unknown): void {
-    if (this.isAborted) return
-    this.isAborted = true
-    this.#reason = reason
-    this.#granted.reject(reason)
-    withoutContext(() => this.#controller?.abort(reason))
-  }
-}
-
 /**
  * Runs the {@link Candidates} of a store. Locks, leaders and singletons are all built on {@link Roles.hold}.
  */
@@ -177,6 +117,7 @@ export class Roles {
   #loaderLostAt: number | undefined
   #isOnServer = false
   #isActionDue = false
+  #tickedAt = 0
   readonly #stoppedKinds = new Set<RoleKind>()
   #isClosing = false
 
@@ -268,6 +209,16 @@ export class Roles {
     return this.holder(kind, name)?.fence === fence
   }
 
+  /**
+   * Runs the periodic check of the leases if it is overdue. After a pause, requests can reach the application before the
+   * timer fires.
+   */
+  readonly checkLeases = (): void => {
+    const { clock, closed, options } = this.#core
+    if (this.#timer === undefined || closed) return
+    if (clock.now() - this.#tickedAt > options.engineOptions.heartbeat / 4) withoutContext(() => this.#tick())
+  }
+
   /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     return this.#candidates.waits(kind, name, node)
@@ -305,7 +256,7 @@ export class Roles {
     if (this.#isClosing || isRetired) throw this.#core.closedError()
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
-    const request = new RoleRequest(kind, name)
+    const request = new RoleRequest(kind, name, this.checkLeases)
     request.isSingleAttempt = options.timeout === 0
     request.isApplication = options.isApplication === true
     request.gracePeriod = options.gracePeriod ?? 0
@@ -317,6 +268,7 @@ export class Roles {
     try {
       await this.#wait(key, request, options)
       removeAbortCallback(signal, onAbort)
+      this.checkLeases()
       if (!request.isAborted) return await use(request)
     } finally {
       removeAbortCallback(signal, onAbort)
@@ -375,7 +327,7 @@ export class Roles {
   /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
   async close(shutdown: {
     readonly terminateMs: number
-    cutShort(what: string, names: string[], advice?: string): void
+    cutShort(what: string, names: string[]): void
   }): Promise<void> {
     this.#isClosing = true
     for (const request of this.#requests.values()) request.abort(this.#core.closedError())
@@ -388,8 +340,8 @@ export class Roles {
     const { clock } = this.#core
     // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
     await withTimeout({ clock, timeout: shutdown.terminateMs }, 'its roles were not released', idle).catch(() => {
-      for (const { description, overlapAdvice } of this.#requests.values()) {
-        shutdown.cutShort('aborted code did not stop in time', [description], overlapAdvice)
+      for (const { description } of this.#requests.values()) {
+        shutdown.cutShort('aborted code did not stop in time', [description])
       }
     })
   }
@@ -539,6 +491,7 @@ export class Roles {
   }
 
   #released(request: RoleRequest): void {
+    request.isReleased = true
     const granted = this.#granted.get(request.description)
     granted?.delete(request)
     if (granted?.size === 0) this.#granted.delete(request.description)
@@ -546,12 +499,13 @@ export class Roles {
 
   #lose(key: string, loss: LossReason): void {
     const request = this.#requests.get(key)
-    if (request === undefined || request.isAborted) return
+    if (request === undefined || request.loss !== undefined) return
 
     const reasons = this.#isOnServer ? SERVER_LOSS_REASONS : LOSS_REASONS
-    const error = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${reasons[loss]}`)
-    request.abort(error)
-    this.#onLost(error)
+    request.loss = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${reasons[loss]}`)
+    if (request.isAborted) return
+    request.abort(request.loss)
+    this.#onLost(request.loss)
   }
 
   /** The history that the store has continued does not know this node's candidates, so it may grant their roles. */
@@ -584,10 +538,14 @@ export class Roles {
 
   #tick(): void {
     const { clock, options } = this.#core
+    // The actions run the application's listeners, which may check the leases again.
+    this.#tickedAt = clock.now()
+    this.#timer?.cancel()
+    this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
+
     this.#rejectAttemptsIfCutOff()
     this.#candidates.tick()
     this.#runActions()
-    this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
   }
 }
 

@@ -1,5 +1,7 @@
+import { runFenced } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { Candidacy } from './candidacy.ts'
+import type { RoleRequest } from './role-request.ts'
 import { aborted, type LockHandle, type Roles } from './roles.ts'
 
 /** Stops a singleton instance. */
@@ -19,20 +21,24 @@ export class Singleton implements AsyncDisposable {
   readonly #start: StartSingleton
   readonly #failed: (error: unknown) => void
   readonly #candidacy: Candidacy
-  #isRunning = false
+  /** Defined while an instance runs. */
+  #request: RoleRequest | undefined
 
   /** Use `store.singleton`. @param failed called when an instance has failed */
   constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
     this.name = name
     this.#start = start
     this.#failed = failed
-    const run = (handle: LockHandle): Promise<void> => this.#run(handle)
+    const run = (request: RoleRequest): Promise<void> => runFenced(core, request, () => this.#run(request))
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
 
-  /** Whether the instance runs on this node. */
+  /**
+   * Whether this node runs the instance, and still has the right to. It checks the lease, so it is also right just after a
+   * pause.
+   */
   get isRunning(): boolean {
-    return this.#isRunning
+    return this.#request?.isLost === false
   }
 
   /**
@@ -47,12 +53,14 @@ export class Singleton implements AsyncDisposable {
     return this.close()
   }
 
-  async #run({ fence, signal }: LockHandle): Promise<void> {
-    this.#isRunning = true
+  async #run(request: RoleRequest): Promise<void> {
+    this.#request = request
+    const { fence, signal } = request
     const failure = new AbortController()
+    const handle = { fence, signal: request.checkOnRead(AbortSignal.any([signal, failure.signal])) }
 
     try {
-      const stop = toStopFunction(await this.#start({ fence, signal: AbortSignal.any([signal, failure.signal]) }))
+      const stop = toStopFunction(await this.#start(handle))
       await aborted(signal)
       await stop?.()
     } catch (error) {
@@ -66,7 +74,7 @@ export class Singleton implements AsyncDisposable {
       failure.abort(error)
       this.#failed(error)
     } finally {
-      this.#isRunning = false
+      this.#request = undefined
     }
   }
 }

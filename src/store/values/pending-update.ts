@@ -185,7 +185,8 @@ export class Update extends Pending<StoreEntry> implements Operation {
       lifetime.stale === this.lifetime.stale &&
       options.durability === this.options.durability &&
       options.timeout === this.options.timeout &&
-      options.fence === this.options.fence
+      options.fence === this.options.fence &&
+      options.enclosingFences?.join() === this.options.enclosingFences?.join()
     )
   }
 

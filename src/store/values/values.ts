@@ -15,6 +15,7 @@ import { clear, countChanged, spareFromClears } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { rejectExpiredVersion } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
+import { enclosingFences, holdRolesUntil } from './lock-scope.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
 import { UPDATE_WEIGHT } from './pending-writes.ts'
@@ -42,7 +43,6 @@ import {
   resolveEphemeral,
   resolveLifetime,
   resolveSubmitOptions,
-  SUBMIT_OPTIONS,
   type UpdateOptions,
   WRITE_OPTIONS,
   type WriteLifetime,
@@ -383,7 +383,7 @@ export class Values {
     )
     const counts = await Promise.all([
       ...Array.from(busy, async (key) => countChanged(await this.#submit({ kind: 'delete', key }, submitOptions))),
-      clear(this.#core, this.#prefix, submitOptions, busy),
+      holdRolesUntil(this.#core, clear(this.#core, this.#prefix, submitOptions, busy)),
     ])
     return counts.reduce((sum, count) => sum + count)
   }
@@ -451,7 +451,7 @@ export class Values {
     options: IncrementOptions & Partial<CounterOptions> = {},
   ): Promise<number | Counter> {
     if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
-    rejectUnknownOptions(options, ['ttl', 'stale', 'withExpiry', ...SUBMIT_OPTIONS])
+    rejectUnknownOptions(options, ['ttl', 'stale', 'withExpiry', ...WRITE_OPTIONS])
     const withExpiry = boolean(options.withExpiry ?? false, 'withExpiry')
     if (options.ttl !== undefined) duration(options.ttl, 'ttl')
 
@@ -508,17 +508,19 @@ export class Values {
 
   #submit(command: Command, options: SubmitOptions): Promise<Applied> {
     if (this.#core.clears.size > 0) spareFromClears(this.#core, command)
-    return this.#updates.writes.submit(command, options)
+    return holdRolesUntil(this.#core, this.#updates.writes.submit(command, options))
   }
 
   #submitKeepingExpiry(writes: readonly (Put | Delete)[], options: SubmitOptions): Promise<Version> {
-    return this.#updates.writes.submitKeepingExpiry(writes, options)
+    return holdRolesUntil(this.#core, this.#updates.writes.submitKeepingExpiry(writes, options))
   }
 
   /** Every write passes through here. None may run during an import, which could overwrite it. */
   #submitOptions(options: SubmitOptions): SubmitOptions {
     this.#core.gate.rejectIfUnusable()
-    return resolveSubmitOptions(options)
+    const resolved = resolveSubmitOptions(options)
+    const fences = enclosingFences(this.#core)
+    return fences === undefined ? resolved : { ...resolved, enclosingFences: fences }
   }
 
   #deletions(keys: Iterable<Key>): Delete[] {
@@ -572,7 +574,8 @@ export class Values {
       isFromApplication,
     }
     const submitOptions = this.#submitOptions(options)
-    return this.#core.pendingWrites.track(() => this.#updates.add(request, submitOptions), UPDATE_WEIGHT)
+    const written = this.#core.pendingWrites.track(() => this.#updates.add(request, submitOptions), UPDATE_WEIGHT)
+    return holdRolesUntil(this.#core, written)
   }
 
   #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {

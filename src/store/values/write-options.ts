@@ -61,15 +61,15 @@ export interface ComputeOptions extends Lifetime, SubmitOptions {
 /** Options of `store.expire`. */
 export interface ExpireOptions extends Pick<Lifetime, 'stale'>, SubmitOptions {}
 
-/** Options of `store.increment`. To write with a fence, use `store.update`. */
-export interface IncrementOptions extends Lifetime, Omit<SubmitOptions, 'fence'> {}
+/** Options of `store.increment`. */
+export interface IncrementOptions extends Lifetime, SubmitOptions {}
 
 /** Makes `store.increment` resolve with `{ value, expiresAt }`, which saves a rate limiter a second round trip. */
 export interface CounterOptions {
   readonly withExpiry: true
 }
 
-export const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
+const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
 export const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
 const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
 

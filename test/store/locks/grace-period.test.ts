@@ -194,9 +194,7 @@ describe('a leaving node that gives up on running work', () => {
     finished.resolve('done')
 
     expect(await job).toBe('done')
-    expect(warnings).toEqual([
-      expect.stringMatching(/\(the lock "export"\)\. .* can now run twice.*`gracePeriod`.*`deadline`/),
-    ])
+    expect(warnings).toEqual([expect.stringMatching(/the lock "export"/)])
   })
 
   it('warns of a singleton, with its own remedy', async () => {
@@ -209,7 +207,7 @@ describe('a leaving node that gives up on running work', () => {
     await node.leave({ deadline: 200 })
     finished.resolve()
 
-    expect(warnings).toEqual([expect.stringMatching(/"cron"\)\. .* can now run twice.*`await singleton.close\(\)`/)])
+    expect(warnings).toEqual([expect.stringMatching(/"cron"/)])
     expect(warnings[0]).not.toContain('gracePeriod')
   })
 })

@@ -3,6 +3,7 @@ import { setImmediate, setTimeout } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { Leader } from '../../../src/store/locks/leader.ts'
+import { RoleRequest } from '../../../src/store/locks/role-request.ts'
 import { Singleton, type StartSingleton } from '../../../src/store/locks/singleton.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
@@ -51,10 +52,16 @@ it.each(['leader', 'store', 'node'] as const)(
 
 /** A singleton that gets its role at once, and is not restarted because the clock stands still. */
 async function runAlone(start: StartSingleton) {
-  const [role, failed] = [new AbortController(), vi.fn()]
-  const request = { fence: 1, signal: role.signal, abort: (reason: unknown) => role.abort(reason) }
+  const [request, failed] = [new RoleRequest('singleton', 'job', () => {}), vi.fn()]
+  request.grant(1)
   const roles = { ready() {}, hold: (_kind: string, _name: string, use: (it: object) => unknown) => use(request) }
-  const singleton = new Singleton({ clock: new FakeClock() } as never, roles as never, 'job', start, failed)
+  const singleton = new Singleton(
+    { clock: new FakeClock(), onClose() {} } as never,
+    roles as never,
+    'job',
+    start,
+    failed,
+  )
   await setImmediate()
   return { failed, singleton }
 }
@@ -90,7 +97,12 @@ it.each([false, true])("does not log a singleton that throws its signal's reason
 
 it('a leader emits a change for each new fencing token, and is not this node if a namesake holds the role', async () => {
   const [holder, stop, changed] = [vi.fn().mockReturnValue({ node: 'a', fence: 1 }), vi.fn(), vi.fn()]
-  const roles = { holder, onChange: vi.fn().mockReturnValue(stop), isHeldByNamesake: vi.fn().mockReturnValue(false) }
+  const roles = {
+    holder,
+    checkLeases() {},
+    onChange: vi.fn().mockReturnValue(stop),
+    isHeldByNamesake: vi.fn().mockReturnValue(false),
+  }
   const leader = new Leader({} as never, roles as never, 'a', 'billing', false).on('change', changed)
   for (const fence of [1, 2, 2]) {
     holder.mockReturnValue({ node: 'a', fence })

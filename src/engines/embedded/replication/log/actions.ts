@@ -143,6 +143,7 @@ export interface RequestOptions {
   readonly lease?: number | undefined
   /** See {@link Request.fence}. */
   readonly fence?: number | undefined
+  readonly enclosingFences?: readonly number[] | undefined
 }
 
 export type LeaderLossReason =

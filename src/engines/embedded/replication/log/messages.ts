@@ -14,6 +14,8 @@ export interface Request extends Origin {
   readonly lease?: number | undefined
   /** Append the write only while the ephemeral value with this fence exists. */
   readonly fence?: number | undefined
+  /** Further fences, which are checked in the same way but do not exempt the write from backpressure. */
+  readonly enclosingFences?: readonly number[] | undefined
   /** Requests `all` durability. The leader rejects the request immediately if a node is missing. */
   readonly all: boolean
 }

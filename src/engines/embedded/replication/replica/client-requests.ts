@@ -9,6 +9,7 @@ interface PendingWrite {
   readonly durability: Durability
   readonly bytes: number
   readonly fence: number | undefined
+  readonly enclosingFences: readonly number[] | undefined
   /** Only the leader that granted the lease accepts the write, because no other knows whether it was invalidated. */
   readonly lease: number | undefined
   sent: boolean
@@ -66,7 +67,8 @@ export class ClientRequests {
   }
 
   /** Submits a write. `request` must be higher than all earlier request numbers. */
-  submit(request: number, operation: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
+  submit(request: number, operation: Operation | Increment, options: RequestOptions): void {
+    const { durability, lease, fence, enclosingFences } = options
     // A lease is good for one write.
     if (lease !== undefined && !this.#heldLeases.delete(lease)) {
       const message = 'the lease expired before the value was written'
@@ -81,7 +83,7 @@ export class ClientRequests {
       written: undefined,
       index: 0,
     }
-    this.#writes.set(request, { operation, durability, bytes, fence, lease, ...rest })
+    this.#writes.set(request, { operation, durability, bytes, fence, enclosingFences, lease, ...rest })
     this.#unsent.add(request)
     this.lastSubmitted = request
   }
@@ -138,9 +140,18 @@ export class ClientRequests {
       this.#inFlight.requests++
       this.#inFlight.bytes += write.bytes
 
-      const { operation, lease, fence, durability } = write
+      const { operation, lease, fence, enclosingFences, durability } = write
       const [floor = request] = this.#writes.keys()
-      yield { client: this.#client, request, floor, operation, lease, fence, all: durability === 'all' }
+      yield {
+        client: this.#client,
+        request,
+        floor,
+        operation,
+        lease,
+        fence,
+        enclosingFences,
+        all: durability === 'all',
+      }
     }
   }
 

@@ -282,7 +282,7 @@ export abstract class LogLeader {
   /** Appends a request to the log or rejects it. Ignores a request that is already in the log. */
   #appendRequest(node: string, request: Request): void {
     const { diskRefusal, leaderTerm, log, options, table } = this.replica
-    const { fence, lease, operation } = request
+    const { fence, enclosingFences, lease, operation } = request
     const isOwn = node === options.self
     if (!isOwn && this.#backlog.has(request)) return
 
@@ -305,7 +305,10 @@ export abstract class LogLeader {
     }
 
     // Skip the fence check for a request that was already applied, so that it gets its original outcome.
-    if (fence !== undefined && !this.#speculative.hasFence(fence) && !table.isOver(request.client, request.request)) {
+    const isLost =
+      (fence !== undefined && !this.#speculative.hasFence(fence)) ||
+      enclosingFences?.some((each) => !this.#speculative.hasFence(each))
+    if (isLost && !table.isOver(request.client, request.request)) {
       return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held, or belongs to another store')
     }
 
