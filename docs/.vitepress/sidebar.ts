@@ -161,6 +161,7 @@ export const sidebar: Section[] = [
       { text: 'Architecture', link: '/internals/architecture' },
       { text: 'Replication', link: '/internals/replication' },
       { text: 'Edge cases', link: '/internals/edge-cases' },
+      { text: 'The encrypted handshake', link: '/internals/handshake' },
       { text: 'Protocol support', link: '/internals/protocol' },
       { text: 'Wire and file formats', link: '/internals/formats' },
       { text: 'Contributing', link: '/internals/contributing' },

@@ -109,7 +109,7 @@ spec:
     matchLabels:
       app: tsunagi
 ---
-# Traffic between nodes is not encrypted, so only these pods may reach the cluster ports.
+# EPMD has no authentication, so only these pods may reach the cluster ports.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

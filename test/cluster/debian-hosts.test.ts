@@ -50,7 +50,7 @@ function createHosts(peers = 'web1,web2,web3'): [NodeOptions, NodeOptions, NodeO
 async function start(host: NodeOptions, options: StartOptions): Promise<OsProcess> {
   const program = `
     import { startNode } from ${JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)}
-    const warn = (_, text) => /without TLS|no other nodes/.test(text) || console.log('warning', text)
+    const warn = (_, text) => /no other nodes/.test(text) || console.log('warning', text)
     const node = await startNode({ ...${JSON.stringify(options)}, logger: { debug() {}, info() {}, warn, error: warn } })
     console.log('started', node.name, 'on', node.listening.host)
     node.on('nodeup', () => console.log('peers', node.nodes().length))

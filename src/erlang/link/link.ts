@@ -68,6 +68,7 @@ export class Link {
   /** Whether the peer supports OTP 29 native records. */
   readonly nativeRecords: boolean
   readonly remoteAddress: string | undefined
+  readonly localAddress: string | undefined
   /** Undefined without TLS. */
   readonly tls: LinkTls | undefined
   /** The status with which the peer admitted this node. Undefined for incoming connections. */
@@ -112,6 +113,7 @@ export class Link {
     this.flags = established.flags
     this.nativeRecords = (this.flags & DFLAG.NATIVE_RECORDS) !== 0n
     this.remoteAddress = established.carrier.remoteAddress
+    this.localAddress = established.carrier.localAddress
     this.tls = established.carrier.tls
     this.welcome = established.welcome
 

@@ -4,21 +4,18 @@ import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { isOlder } from '../../base/optional-package.ts'
 import { decodePemFile, escapedLinesError, hasEscapedLines, separatePemBlocks } from '../../base/pem.ts'
 import { isPrintablePath, readSecretFile } from '../../base/secret-file.ts'
 import { wallClock } from '../../base/timers.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { type Certificate, describeCertificate, parseCertificates, renewalOverdueAt } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
+import { checkTlsRuntime } from './tls-runtime.ts'
 
 /** One of the node's own certificates and the role it is used for, or the certificate of an issuing CA. */
 export interface OwnCertificate extends Certificate {
   readonly use: 'server' | 'client' | 'both' | 'authority'
 }
-
-/** Earlier versions skip their checks of a dialed peer's certificate if they cannot parse it, which the peer can provoke. */
-const OLDEST_SAFE_DENO = '2.9.10'
 
 const HOUR_MS = 3_600_000
 /** Reloads run one at a time, so one that hangs must not stop the later ones. */
@@ -73,12 +70,7 @@ export class TlsCredentials implements Disposable {
    *   `ERR_UNSUPPORTED` if the runtime does not verify certificates
    */
   static async open(options: CredentialsOptions): Promise<TlsCredentials> {
-    const { deno } = process.versions
-    if (deno !== undefined && isOlder(deno, OLDEST_SAFE_DENO)) {
-      const problem = `tls: Deno ${deno} can accept a forged certificate`
-      throw new TsunagiError('ERR_UNSUPPORTED', `${problem}. Upgrade to Deno ${OLDEST_SAFE_DENO} or later`)
-    }
-
+    checkTlsRuntime()
     const credentials = new TlsCredentials(options)
     await credentials.#load()
     return credentials

@@ -1,0 +1,39 @@
+// Lets two Tsunagi nodes skip TLS when one TCP connection joins them inside one network namespace, so that its bytes
+// never leave the kernel. A loopback address does not prove that, because a tunnel or a sidecar also has one. Each node
+// therefore describes the connection as its own kernel reports it, and the cookie's proofs cover that description. A
+// relay holds two connections, which cannot have the same addresses and ports in the same namespace at the same time.
+//
+// See "The same-machine shortcut" in docs/internals/handshake.md, which also says how to remove it.
+import { createHash, randomBytes } from 'node:crypto'
+import { readFileSync, readlinkSync } from 'node:fs'
+import type { Carrier } from './carrier.ts'
+import { LOCAL_NONCE_BYTES, type SameMachine } from './handshake-messages.ts'
+import type { HandshakeConfig } from './handshake-state.ts'
+import { isOnThisMachine } from './plaintext.ts'
+
+/** Describes a connection that may qualify for the shortcut. Returns undefined if it must be encrypted. */
+export function describeSameMachine(carrier: Carrier, role: HandshakeConfig['role']): SameMachine | undefined {
+  const own = [carrier.localAddress, carrier.localPort]
+  const peer = [carrier.remoteAddress, carrier.remotePort]
+  const ends = role === 'dialler' ? [...own, ...peer] : [...peer, ...own]
+  if (!isOnThisMachine(carrier) || ends.includes(undefined)) return undefined
+
+  const namespace = networkNamespace()
+  if (namespace === undefined) return undefined
+  const fingerprint = createHash('sha256').update([...namespace, ...ends].join(' '))
+  return { fingerprint: fingerprint.digest(), nonce: randomBytes(LOCAL_NONCE_BYTES) }
+}
+
+/**
+ * Identifies the running kernel, and the network namespace in it. Only Linux reports them, and only to a process that
+ * may read `/proc`. They are not cached, because a process can be restored from a checkpoint on another machine.
+ */
+function networkNamespace(): readonly [bootId: string, inode: string] | undefined {
+  try {
+    const bootId = readFileSync('/proc/sys/kernel/random/boot_id', 'latin1').trim()
+    // A container runtime hides a file by mounting an empty one over it.
+    return bootId === '' ? undefined : [bootId, readlinkSync('/proc/self/ns/net')]
+  } catch {
+    return undefined
+  }
+}
