@@ -63,7 +63,12 @@ const LAYERS = {
   },
   start: {
     layers: [...CORE, 'engines/database', 'actors', 'observe'],
-    files: ['engines/embedded/*.ts', 'engines/embedded/disk/*', 'engines/embedded/founding/founding.ts'],
+    files: [
+      'engines/embedded/*.ts',
+      'engines/embedded/disk/*',
+      'engines/embedded/founding/founding.ts',
+      'config/start-variables.ts',
+    ],
   },
   adapters: {
     layers: ['base', TERM, 'start'],
@@ -83,7 +88,7 @@ const LAYERS = {
     packages: ['bullmq'],
   },
   testing: { layers: [...CORE, 'actors', 'observe', 'start'], files: ['index.ts'] },
-  config: { layers: ['base', TERM, 'cluster', 'start'], files: ['index.ts'] },
+  config: { layers: ['base', TERM, 'cluster', 'start'], files: ['erlang/link/tls-options.ts'] },
   cli: {
     layers: [...CORE, 'observe', 'testing', 'config', 'elixir/serve', 'elixir/client', 'elixir/codegen', 'start'],
     files: [

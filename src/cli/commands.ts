@@ -35,13 +35,17 @@ export function createCommands(): Command[] {
       )
       .addOption(epmdPortOption)
       .addOption(sslDistOptfileOption)
+      .addOption(plaintextOption)
       .addOption(new Option('--no-epmd', 'run without EPMD; other nodes then need the port, as in app@host:port'))
       .option(
         '--dashboard [port]',
         'serve the web dashboard (default: on a free port); use host:port and a token to allow access from other machines',
         dashboardArgument,
       )
-      .option('--dashboard-token <token>', 'token for the dashboard (default: TSUNAGI_DASHBOARD_TOKEN)')
+      .option(
+        '--dashboard-token <token>',
+        'token for the dashboard (default: TSUNAGI_DASHBOARD_TOKEN, then a random one)',
+      )
       .option(
         '--deadline <ms>',
         'how long to wait for in-flight calls at shutdown, in milliseconds',
@@ -355,6 +359,7 @@ function withConnectionOptions(command: Command, { hasValues, json, timeout = 50
     .addOption(cookieOption)
     .addOption(epmdPortOption)
     .addOption(sslDistOptfileOption)
+    .addOption(plaintextOption)
     .addOption(timeoutOption(timeout))
     .addOption(jsonOption(json))
 }
@@ -378,6 +383,10 @@ const sslDistOptfileOption = new Option(
   '--ssl-dist-optfile <file>',
   'TLS options, in the format of erl -ssl_dist_optfile (default: TSUNAGI_SSL_DIST_OPTFILE)',
 )
+const plaintextOption = new Option(
+  '--plaintext <where>',
+  'where links may be unencrypted, as with BEAM nodes (default: TSUNAGI_PLAINTEXT, then private)',
+).choices(['private', 'never', 'always'])
 
 function timeoutOption(ms: number | 'never'): Option {
   const isEndless = ms === 'never'

@@ -15,7 +15,7 @@ import {
   type Strategy,
   staticNodes,
 } from '../cluster/index.ts'
-import type { StartOptions } from '../start/tsunagi.ts'
+import type { StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { jsonError } from './json-error.ts'
 import { conversionCommand } from './sys-config.ts'
@@ -61,7 +61,9 @@ const readers: Readonly<Record<string, (path: string) => Promise<unknown>>> = {
 async function readModule(path: string): Promise<unknown> {
   let exported: unknown
   try {
-    exported = ((await import(pathToFileURL(path).href)) as { default?: unknown }).default
+    // `startNode` leads here, so applications bundle this file.
+    const url = pathToFileURL(path).href
+    exported = ((await import(/* webpackIgnore: true */ /* @vite-ignore */ url)) as { default?: unknown }).default
     // An ES module compiled to CommonJS: the real default export is nested in `exports.default`.
     if ((exported as { __esModule?: unknown } | undefined)?.__esModule)
       exported = (exported as { default?: unknown }).default

@@ -24,6 +24,7 @@ export const variables: Readonly<Record<string, Read>> = {
     const visible = parseBooleanFlag(text)
     return visible === undefined ? 'true or false' : { visible }
   },
+  TSUNAGI_PLAINTEXT: (plaintext) => ({ plaintext }) as StartOptions,
   TSUNAGI_LISTEN: (text) => {
     const listen = text.toLowerCase() === 'false' ? false : parseListenAddress(text)
     return listen === undefined ? 'host:port, host, :port, or false' : { listen }

@@ -1,7 +1,7 @@
 import { withoutUndefined } from '../base/options.ts'
 import { dns, dnsSrv, erlangHosts, gossip, kubernetes, localEpmd, postgres, staticNodes } from '../cluster/index.ts'
 import { equal, isAtom, parse, type Term } from '../erlang/term/index.ts'
-import type { StartOptions } from '../start/tsunagi.ts'
+import type { StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { type Setting, Settings } from './setting.ts'
 
@@ -168,11 +168,10 @@ function postgresOptions(config: Settings) {
     username: config.take('username')?.text(),
     password: config.take('password')?.text(),
   })
-  return withoutUndefined({
-    connection,
-    channel: config.take('channel_name')?.text(),
-    heartbeatInterval: config.take('heartbeat_interval')?.integer(1, 2 ** 31),
-  })
+  // `postgres` rejects a missing channel, and its error names `channel_name`.
+  const channel = config.take('channel_name')?.text() as string
+  const heartbeatInterval = config.take('heartbeat_interval')?.integer(1, 2 ** 31)
+  return { connection, channel, ...withoutUndefined({ heartbeatInterval }) }
 }
 
 /**

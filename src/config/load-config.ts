@@ -1,7 +1,6 @@
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
-import type { TlsOptions, TlsSource } from '../index.ts'
-import { markVariablesAsRead } from '../start/ignored-variables.ts'
+import type { TlsOptions, TlsSource } from '../erlang/link/tls-options.ts'
 import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
@@ -49,8 +48,7 @@ export interface ResolvedSettings extends Config {
 
 /**
  * Reads and validates node options from a file and from environment variables, which take precedence. `startNode`
- * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE` and `TSUNAGI_APART`, and
- * warns about the other variables.
+ * reads the same variables, but a file only if `TSUNAGI_CONFIG` names one.
  *
  * @throws ConfigError (`ERR_CONFIG`) that names the file or variable, the option and the value; OptionError
  *
@@ -68,14 +66,19 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 /**
  * Merges a file, the environment and a command's flags, in increasing order of precedence.
  *
+ * @param defaultFiles the files to look for in `cwd` if none is named
  * @throws ConfigError
  */
-export async function resolveSettings(options: LoadConfigOptions, flags: StartOptions = {}): Promise<ResolvedSettings> {
-  markVariablesAsRead()
+export async function resolveSettings(
+  options: LoadConfigOptions,
+  flags: StartOptions = {},
+  defaultFiles: readonly string[] = DEFAULT_FILES,
+): Promise<ResolvedSettings> {
   const { env = process.env, cwd = process.cwd() } = options
   const variables = new Map<string, string>()
   const fromEnvironment = environmentOptions(env, variables)
-  const file = await findConfigFile(cwd, options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file'))
+  const named = options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file')
+  const file = await findConfigFile(cwd, named, defaultFiles)
   const hasDiscovery = fromEnvironment.cluster !== undefined || fromEnvironment.connectTo !== undefined
   const { options: fromFile, ignored } =
     file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd, hasDiscovery)
@@ -91,7 +94,9 @@ export async function resolveSettings(options: LoadConfigOptions, flags: StartOp
   if (file !== undefined) withSource(file, () => checkStartOptions(addsChecks ? others : fromFile))
   const secured = optfile === undefined ? undefined : await loadOptfileTls(optfile)
 
-  const configured = override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }, env)
+  const token = env.TSUNAGI_DASHBOARD_TOKEN
+  const dashboard = token && fromFile.dashboard ? { ...fromFile.dashboard, token } : undefined
+  const configured = override(fromFile, { ...fromEnvironment, ...withoutUndefined({ dashboard, listen }) }, env)
   const merged = override(
     { ...configured, ...(secured && { tls: withNameChecks(secured.tls, fromFile.tls) }) },
     flags,
@@ -142,13 +147,17 @@ async function readFile(
 }
 
 /** Returns the given file, or else the first default file in `cwd`. @throws ConfigError */
-export async function findConfigFile(cwd: string, given: string | undefined): Promise<string | undefined> {
+export async function findConfigFile(
+  cwd: string,
+  given: string | undefined,
+  defaultFiles: readonly string[] = DEFAULT_FILES,
+): Promise<string | undefined> {
   if (given !== undefined && given !== '') {
     const file = resolve(cwd, given)
     if (await exists(file)) return file
     throw new ConfigError(file, 'file not found')
   }
-  for (const name of DEFAULT_FILES) {
+  for (const name of defaultFiles) {
     const file = resolve(cwd, name)
     if (await exists(file)) return file
   }

@@ -11,6 +11,7 @@ import { internalsOf } from '../node/internals.ts'
 import { ClusterModel, OddPairDetector } from './model/cluster-model.ts'
 import type { KnownNode } from './model/known-node.ts'
 import { NodePoller } from './model/node-poller.ts'
+import { isOpenList, redactReport, tokenNeededError } from './model/redaction.ts'
 import { RequestRouter } from './model/request-router.ts'
 import { createNameFormatter } from './problems/finding.ts'
 import { hasUnhealthyStore } from './problems/store-problems.ts'
@@ -84,8 +85,13 @@ export function openObservatory(
 ): Observatory | Promise<Observatory> {
   if (isPromiseLike(node)) return withNode(node, (node) => openObservatory(node, options))
   rejectUnknownOptions(options, ['actions', 'tail', 'wallClock'])
+  return createObservatory(node, options, false)
+}
+
+/** @param isRedacted whether to hide what only a dashboard with a token shows; see `model/redaction.ts` */
+export function createObservatory(node: ObservedNode, options: ObservatoryOptions, isRedacted: boolean): Observatory {
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
-  return withoutContext(() => new ClusterObservatory(node, options))
+  return withoutContext(() => new ClusterObservatory(node, options, isRedacted))
 }
 
 /**
@@ -97,6 +103,7 @@ class ClusterObservatory implements Observatory {
   readonly actions: boolean
   readonly tails: boolean
   readonly #node: ObservedNode
+  readonly #isRedacted: boolean
   readonly #reporter: Reporter
   readonly #model: ClusterModel
   readonly #timeline: Timeline
@@ -118,9 +125,14 @@ class ClusterObservatory implements Observatory {
   #columnAt: number
   #closed = false
 
-  constructor(node: ObservedNode, { actions = false, tail = true, wallClock = systemWallClock }: ObservatoryOptions) {
+  constructor(
+    node: ObservedNode,
+    { actions = false, tail = true, wallClock = systemWallClock }: ObservatoryOptions,
+    isRedacted: boolean,
+  ) {
     this.actions = boolean(actions, 'actions')
-    this.tails = boolean(tail, 'tail')
+    this.tails = boolean(tail, 'tail') && !isRedacted
+    this.#isRedacted = isRedacted
     this.self = node.name
     this.#node = node
     this.#reporter = getReporter(node, wallClock)
@@ -134,6 +146,7 @@ class ClusterObservatory implements Observatory {
     this.#requests = new RequestRouter(this.#model, this.#reporter)
 
     this.#poller = new NodePoller(node, () => this.#now, {
+      filter: (report) => this.#filter(report),
       onReport: (known, report) => this.#recordHistory(known, report),
       onPeerChange: (known, peer, isUp) => this.#recordPeerChange(known, peer, isUp),
     })
@@ -151,6 +164,7 @@ class ClusterObservatory implements Observatory {
         instance,
         actions: this.actions,
         tail: this.tails,
+        ...(isRedacted && { redacted: true }),
         interval: this.#interval,
         verdict: this.#verdict,
       }),
@@ -180,6 +194,7 @@ class ClusterObservatory implements Observatory {
   }
 
   page<Q extends PageQuery>(query: Q): Promise<PageOf<Q>> {
+    if (this.#isRedacted && !isOpenList(query.list)) return Promise.reject(tokenNeededError())
     return this.#requests.page(query, this.#poller.options)
   }
 
@@ -191,6 +206,7 @@ class ClusterObservatory implements Observatory {
   }
 
   tail(pubsub: string, topic: string, listener: (message: TailMessage) => void): () => void {
+    if (this.#isRedacted) throw tokenNeededError()
     if (!this.tails) throw new TsunagiError('ERR_UNSUPPORTED', 'tails are disabled; see the `tail` option')
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', 'the observatory is closed')
     return this.#requests.tail(pubsub, topic, listener)
@@ -283,14 +299,15 @@ class ClusterObservatory implements Observatory {
 
   #reportSelf(parts: readonly Part[]): void {
     const { self } = this.#model
-    const report = this.#reporter.report({
-      parts,
-      ...self.reports.lastEvent,
-      watched: this.#pollMode === 'watched',
-    })
+    const question = { parts, ...self.reports.lastEvent, watched: this.#pollMode === 'watched' }
+    const report = this.#filter(this.#reporter.report(question))
     self.applyReport(report, this.#now)
     this.#recordHistory(self, report)
     this.#model.update(this.#now)
+  }
+
+  #filter(report: Report): Report {
+    return this.#isRedacted ? redactReport(report) : report
   }
 
   /** Adds the events and samples of a report to the timeline and the charts. */

@@ -1,6 +1,6 @@
 import { withNode } from '../base/node-argument.ts'
 import { explainBundleError } from '../base/optional-package.ts'
-import { openObservatory } from './cluster-observatory.ts'
+import { createObservatory } from './cluster-observatory.ts'
 import type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 import {
   type DashboardOptions,
@@ -26,7 +26,7 @@ export function openDashboard(
   return withNode(node, async (node) => {
     const resolved = resolveDashboardOptions(options, '')
     const { serveDashboard } = await loadServer()
-    return serveDashboard(node, observatoryFor(node, resolved), resolved)
+    return serveDashboard(node, observatoryFor(node, resolved, resolved.token === undefined), resolved)
   })
 }
 
@@ -59,6 +59,6 @@ async function loadServer(): Promise<typeof import('./http/dashboard.ts')> {
   }
 }
 
-function observatoryFor(node: ObservedNode, { actions, tail }: ResolvedAccess): Observatory {
-  return openObservatory(node, { actions, tail })
+function observatoryFor(node: ObservedNode, { actions, tail }: ResolvedAccess, isRedacted = false): Observatory {
+  return createObservatory(node, { actions, tail }, isRedacted)
 }

@@ -48,7 +48,6 @@ import { resolveStoreOptions, type StoreOptions } from '../store/store-options.t
 import { Stores } from '../store/stores.ts'
 import { chooseFallback } from './choose-fallback.ts'
 import { announceCleanExit } from './clean-exit.ts'
-import { warnOfIgnoredVariables } from './ignored-variables.ts'
 import { addNamedNode } from './named-nodes.ts'
 import { ReloadDetector } from './reload-detector.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
@@ -174,14 +173,13 @@ export class TsunagiNode extends LocalNode {
   #dashboard: Dashboard | undefined
   #closing: Promise<void> | undefined
 
-  /** Use `startNode`. Only the CLI and test clusters pass `about`, and they decide which variables apply. */
+  /** Use `startNode`, which also applies the environment's variables. Only the CLI and test clusters call this directly. */
   static override start(options: StartOptions, about?: StartMetadata): Promise<TsunagiNode> {
     return withoutContext(() => TsunagiNode.#start(options, about))
   }
 
   static async #start(options: StartOptions, about: StartMetadata | undefined): Promise<TsunagiNode> {
     const { cluster, topologies, dashboard, observable, tracing, store, nodeOptions } = splitOptions(options)
-    if (about === undefined) warnOfIgnoredVariables(options)
     const tracer = await tracing?.open()
     const { inMemory: choseMemory = false, ...storeDefaults } = await resolveStoreDefaults(options.stores)
     const hasTopologies = Object.keys(topologies).length > 0
@@ -196,6 +194,13 @@ export class TsunagiNode extends LocalNode {
 
     try {
       internalsOf(node).processes.tracer = tracer
+      const hasDiscovery = Boolean(cluster ?? options.connectTo ?? options.syncNodes) || hasTopologies
+      if (process.env.TSUNAGI_PEERS && !hasDiscovery && !facts.isVisitor && node.listening !== undefined) {
+        internalsOf(node).logger.warn(
+          {},
+          "TSUNAGI_PEERS has no effect without the `cluster` option: set it to the cluster's name",
+        )
+      }
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
       // With a fixed name, a reload fails instead, because the name is taken.
       if ((options.name ?? options.sname) === undefined) {

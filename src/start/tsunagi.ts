@@ -16,5 +16,6 @@ export type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
 export async function startNode(options: StartOptions = {}): Promise<TsunagiNode> {
   // Imported lazily to keep importing the package fast.
   const { TsunagiNode } = await import('./tsunagi-node.ts')
-  return await TsunagiNode.start(options)
+  const { withVariables } = await import('../config/start-variables.ts')
+  return await TsunagiNode.start(await withVariables(options))
 }

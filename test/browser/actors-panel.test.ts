@@ -30,9 +30,10 @@ describeTools("the dashboard's actors and calls panels", ['chromium'], () => {
     }
     await using cluster = await startCluster(0)
     const [observer, host] = [await cluster.add(), await cluster.add()]
-    await using dashboard = await openDashboard(observer)
+    const token = 'shows-the-actor-ids'
+    await using dashboard = await openDashboard(observer, { token })
     await using browser = await launchBrowser()
-    await using viewer = await Viewer.open(browser, dashboard.url)
+    await using viewer = await Viewer.open(browser, `${dashboard.url}?token=${token}`)
 
     await viewer.goTo('actors')
     await viewer.main.getByText('No actors').waitFor()

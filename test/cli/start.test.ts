@@ -136,7 +136,10 @@ describe('tsunagi start --dashboard', () => {
   it('accepts a port, and reports if it is taken', async () => {
     const [place, port] = [await newPlace(), String(await freePort())]
     await using start = launch(args('--dashboard', port), place)
-    await start.waitForOutput(new RegExp(`^dashboard +http://127\\.0\\.0\\.1:${port}/$`))
+    const link = await start.waitForOutput(new RegExp(`^dashboard +http://127\\.0\\.0\\.1:${port}/\\?token=\\w{32}$`))
+    const overview = `http://127.0.0.1:${port}/api/overview`
+    expect((await fetch(overview)).status).toBe(401)
+    expect((await fetch(overview, { headers: { authorization: `Bearer ${link.slice(-32)}` } })).status).toBe(200)
     const second = await runCommand(['start', '--name', 'b@127.0.0.1', '--dashboard', port], place)
     expect(second.text).toContain('the dashboard cannot listen')
     expect(second.text).toContain('Choose another port, or 0')

@@ -283,7 +283,9 @@ describe('docs/reference/configuration.md', () => {
   it('lists exactly the supported variables', () => {
     const page = readFileSync(new URL('../../docs/reference/configuration.md', import.meta.url), 'utf8')
     const listed = Array.from(page.matchAll(/^\| `(TSUNAGI_\w+)` \|/gm), ([, name]) => name)
-    expect(listed.sort()).toEqual(['TSUNAGI_CONFIG', 'TSUNAGI_SSL_DIST_OPTFILE', ...Object.keys(variables)].sort())
+    expect(listed.sort()).toEqual(
+      ['TSUNAGI_CONFIG', 'TSUNAGI_DASHBOARD_TOKEN', 'TSUNAGI_SSL_DIST_OPTFILE', ...Object.keys(variables)].sort(),
+    )
   })
 })
 

@@ -191,7 +191,7 @@ describe('libcluster topologies in a sys.config', () => {
     ["{strategy, 'Elixir.Cluster.Strategy.Gossip'}, {child_spec, [{restart, transient}]}", 'gossip'],
     [
       `{strategy, 'Elixir.LibclusterPostgres.Strategy'},
-        {config, [{pool_size, 10}, {ssl, false}, {parameters, []}, {socket_options, []}]}`,
+        {config, [{channel_name, "c"}, {pool_size, 10}, {ssl, false}, {parameters, []}, {socket_options, []}]}`,
       'postgres',
     ],
   ])('may have options that have no effect in libcluster: %s', async (topology, name) => {
@@ -212,7 +212,7 @@ describe('libcluster topologies in a sys.config', () => {
       'not supported',
     ],
     [
-      "{strategy, 'Elixir.LibclusterPostgres.Strategy'}, {config, [{ssl, true}]}",
+      '{strategy, \'Elixir.LibclusterPostgres.Strategy\'}, {config, [{channel_name, <<"c">>}, {ssl, true}]}',
       'libcluster.topologies.app.config.ssl',
       'not supported',
     ],

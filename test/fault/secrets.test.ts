@@ -125,7 +125,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
     topologies: {
       lan: { strategy: gossip({ secret: GOSSIP, port: await freePort(), bind: '127.0.0.1' }) },
       signed: { strategy: gossip({ secret: GOSSIP, signed: true, port: await freePort() }) },
-      db: { strategy: postgres({ connection: url }), interval: 100 },
+      db: { strategy: postgres({ connection: url, channel: 'app' }), interval: 100 },
     },
   })
   const friend = await start('friend', { tls, listen: false })
@@ -167,8 +167,8 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
   await fails(() => start('x', { topologies: { a: { strategy: gossip({ secret: [GOSSIP] as never }) } } }))
   await fails(() => gossip(GOSSIP as never))
   await fails(() => postgres(url as never))
-  await fails(() => postgres({ connection: `my${url}` }))
-  await fails(() => postgres({ connection: [url] as never }))
+  await fails(() => postgres({ connection: `my${url}`, channel: 'app' }))
+  await fails(() => postgres({ connection: [url] as never, channel: 'app' }))
 
   // Normal operations and their failures.
   friend.expose('m', { f: () => 1 })

@@ -1,10 +1,11 @@
+import { randomBytes } from 'node:crypto'
 import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import { localEpmd } from '../../cluster/strategies/epmd.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
-import { startNode, type TsunagiNode } from '../../start/tsunagi.ts'
+import { TsunagiNode } from '../../start/tsunagi-node.ts'
 import { describeFailure } from '../failure.ts'
 import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
 
@@ -19,7 +20,9 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
   // The demo may have been killed before the `disconnect` listener was added.
   if (!process.connected) process.exit()
 
-  const node = await startNode({
+  const token = randomBytes(16).toString('hex')
+  // Unlike `startNode`, this ignores the variables that would join the demo to a real cluster.
+  const node = await TsunagiNode.start({
     name,
     // The demo has its own EPMD, so this finds no other nodes on the machine.
     topologies: { demo: { strategy: localEpmd() } },
@@ -29,7 +32,7 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
     logger: silentLogger,
     // TSUNAGI_STORE may name a real database.
     stores: 'memory:',
-    ...(dashboardPort !== undefined && { dashboard: { port: Number(dashboardPort), actions: true } }),
+    ...(dashboardPort !== undefined && { dashboard: { port: Number(dashboardPort), actions: true, token } }),
   })
   node.on('nodeup', (other) => send({ type: 'nodeup', node: other }))
   node.on('nodedown', (other, { reason }) => send({ type: 'nodedown', node: other, reason }))
@@ -49,7 +52,12 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
   })
 
   const { dashboard, listening, servesEpmd } = node
-  send({ type: 'started', port: listening?.port ?? 0, servesEpmd, dashboard: dashboard?.url })
+  send({
+    type: 'started',
+    port: listening?.port ?? 0,
+    servesEpmd,
+    dashboard: dashboard && `${dashboard.url}?token=${token}`,
+  })
   for (const other of node.nodes()) send({ type: 'nodeup', node: other })
 }
 

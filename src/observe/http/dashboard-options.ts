@@ -20,14 +20,15 @@ export type OpenEndpoint = 'alive' | 'ready' | 'metrics'
 export interface DashboardAccess {
   /**
    * The secret that viewers need: 16 to 512 printable ASCII characters without spaces, for example from
-   * `openssl rand -hex 16`. Default: none, which is allowed only on a loopback address.
+   * `openssl rand -hex 16`. Default: `TSUNAGI_DASHBOARD_TOKEN`. A dashboard without a token must listen on loopback, and
+   * hides keys, lock names, actor ids, topic names and messages.
    */
   readonly token?: string | undefined
   /**
    * Allows viewers to run actions: connect and disconnect nodes; refresh, pause and resume topologies. Default false.
    */
   readonly actions?: boolean
-  /** Allows viewers to read the messages of pub/sub topics. Default true. */
+  /** Allows viewers to read the messages of pub/sub topics, if there is a token. Default true. */
   readonly tail?: boolean
   /**
    * Additional host names of the dashboard, such as `'nodes.example.com'`. Loopback names, IP addresses and the name of
@@ -99,12 +100,13 @@ const EXPECTED = 'an object of dashboard options'
 /** @throws OptionError that names the option and, unless it is secret, the invalid value */
 export function resolveDashboardOptions(options: DashboardOptions, path = 'dashboard.'): ResolvedDashboardOptions {
   const resolved = resolveOptions(options, EXPECTED, STANDALONE_OPTIONS, path)
-  const { host, token } = resolved
+  const variable = process.env.TSUNAGI_DASHBOARD_TOKEN
+  const { host, token = variable ? checkToken(variable, 'TSUNAGI_DASHBOARD_TOKEN') : undefined } = resolved
   if (token === undefined && !isLoopbackHost(host)) {
     const text = `${path}token: expected a token, because other machines can reach ${host}; or listen on 127.0.0.1, the default`
     throw new OptionError(`${path}token`, undefined, 'a token', text)
   }
-  return resolved
+  return { ...resolved, token }
 }
 
 /** @throws OptionError that names the option and, unless it is secret, the invalid value */

@@ -16,6 +16,8 @@ const REQUEST_TIMEOUT_MS = 5000
 const RETRY_AFTER_REJECTION_MS = 30_000
 
 export interface PollerEvents {
+  /** Returns what the observatory may know of a report that has arrived. */
+  filter(report: Report): Report
   /** A report has arrived; `node` already reflects it. */
   onReport(node: KnownNode, report: Report): void
   /** A BEAM node has gained or lost a link. */
@@ -97,10 +99,11 @@ export class NodePoller {
     try {
       const question = { parts: wanted, ...known.reports.lastEvent, watched }
       const askedAt = this.#wallNow()
-      const report = await requestReport(this.#node, known.name, question, this.options, (origin) => {
+      const received = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)
       })
       if (this.#closing.signal.aborted || known.state !== 'connected') return true
+      const report = this.#events.filter(received)
       known.applyReport(report, this.#wallNow())
       this.#events.onReport(known, report)
       return true

@@ -17,6 +17,9 @@ import type { EventKind, TimelineEvent } from '../schema/view.ts'
 import { getAbsenceTracker, inferIsRunning } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
 
+/** Precedes the key in the event about a failed refresh, which `redaction.ts` removes. */
+export const REFRESH_FAILED = 'could not recompute'
+
 export interface JournalEntry {
   readonly kind: EventKind
   readonly severity: TimelineEvent['severity']
@@ -243,7 +246,7 @@ export class JournalWriter {
       recovered: () => add('good', 'accepts writes again'),
       'refresh-failed': (key, error) => {
         const shown = loggableKey(store.name, key) ?? 'a value'
-        add('warning', `could not recompute ${shown}`, errorMessage(error))
+        add('warning', `${REFRESH_FAILED} ${shown}`, errorMessage(error))
       },
     })
   }

@@ -154,6 +154,8 @@ export interface Overview {
   readonly actions: boolean
   /** Whether viewers may use `Observatory.tail`. */
   readonly tail: boolean
+  /** Set on a dashboard without a token, which lists no keys, and has placeholders for lock names, actor ids and topics. */
+  readonly redacted?: true
   readonly counts: {
     /** Nodes that are up, including this one. */
     readonly nodes: number

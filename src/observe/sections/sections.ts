@@ -28,7 +28,7 @@ import { buildStores } from './stores-section.ts'
 import type { Timeline } from './timeline.ts'
 
 /** The part of the overview that is not derived from the model. */
-export type OverviewFacts = Pick<Overview, 'at' | 'instance' | 'actions' | 'tail' | 'interval' | 'verdict'>
+export type OverviewFacts = Pick<Overview, 'at' | 'instance' | 'actions' | 'tail' | 'redacted' | 'interval' | 'verdict'>
 
 export interface SectionSources {
   readonly model: ClusterModel

@@ -84,7 +84,8 @@ describe('tsunagi demo', () => {
     await demo.waitForOutput(/^The cluster runs until Ctrl-C\. Kill a node yourself: kill -9 \d+$/, {
       timeout: 150_000,
     })
-    const { nodes } = (await (await fetch(`${url}api/nodes`)).json()) as NodesView
+    const headers = { authorization: `Bearer ${new URL(url).searchParams.get('token')}` }
+    const { nodes } = (await (await fetch(new URL('api/nodes', url), { headers })).json()) as NodesView
     expect(nodes.map(({ name }) => name)).toEqual(expect.arrayContaining(['aki', 'haru', 'natsu'].map(full)))
     const from = demo.output.length
     process.kill(pidsIn(demo.output.join('\n'))[2] as number, 'SIGKILL')

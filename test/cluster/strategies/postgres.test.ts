@@ -34,7 +34,7 @@ const CLIENT_OPTIONS = { max: 1, fetch_types: false, onnotice() {} }
 let server: PostgresServer
 let channels = 0
 
-/** A channel with uppercase letters, like the cookies that Erlang generates. */
+/** A channel with uppercase letters. */
 const newChannel = (): string => `CHANNEL_${++channels}`
 
 /** Other nodes, which use the same statements as libcluster_postgres. */
@@ -106,24 +106,23 @@ const checks = (): void => {
   it('finds another node with the same strategy, and is found by it', async () => {
     const strategy = postgres({
       connection: { host: '127.0.0.1', port: server.port, username: 'tsunagi', db: 'postgres' },
+      channel: newChannel(),
     })
-    const cookie = newChannel()
-    await using a = new Follower(strategy, { self: A, cookie })
+    await using a = new Follower(strategy, { self: A })
     await a.sees()
-    await using b = new Follower(strategy, { self: B, cookie })
+    await using b = new Follower(strategy, { self: B })
     await a.sees(B)
     a.clock.advance(5000)
     await b.sees(A)
   })
 
-  it('sends its name in the channel that libcluster_postgres uses by default', async () => {
-    const cookie = 'A-cookie with €, which is very very long: longer than identifiers of PostgreSQL'
-    const channel = 'A_cookie_with______which_is_very_very_long__longer_than_identifiers_of_PostgreSQL'
+  it('sends its name in a channel that PostgreSQL truncates', async () => {
+    const channel = 'A_channel_name_which_is_very_very_long__longer_than_identifiers_of_PostgreSQL'
     const heard: string[] = []
     const onnotify = (_: string, payload: string): void => void heard.push(payload)
     const listener = postgresPackage(server.url, { ...CLIENT_OPTIONS, onnotify } as object)
     await listener.unsafe(`LISTEN "${channel}"`)
-    await using node = new Follower(postgres({ connection: server.url }), { cookie })
+    await using node = new Follower(postgres({ connection: server.url, channel }))
     await vi.waitFor(() => expect(heard).toEqual(['self@127.0.0.1']), { timeout: 20_000 })
     node.clock.advance(4999)
     node.clock.advance(1)
@@ -464,7 +463,7 @@ const checks = (): void => {
     await using before = new Follower(strategy)
     await before.sees()
     expect(await backends()).toHaveLength(2)
-    await using only = new Follower(postgres({ connection: standby.url }))
+    await using only = new Follower(postgres({ connection: standby.url, channel: newChannel() }))
     expect(await only.over).toMatchObject({ message: expect.stringContaining(`${standby.port} is a standby`) })
 
     await server.stop()
@@ -496,8 +495,8 @@ const checks = (): void => {
     for (const it of [rude, silent]) await once(it.listen(0, '127.0.0.1'), 'listening')
     const [first, second] = [rude, silent].map((it) => (it.address() as AddressInfo).port)
     const url = (port: unknown): string => `postgres://tsunagi@127.0.0.1:${port}/postgres?connect_timeout=1`
-    await using hurt = new Follower(postgres({ connection: url(first) }))
-    await using ignored = new Follower(postgres({ connection: url(second) }))
+    await using hurt = new Follower(postgres({ connection: url(first), channel: newChannel() }))
+    await using ignored = new Follower(postgres({ connection: url(second), channel: newChannel() }))
     expect(await hurt.over).toMatchObject({ code: 'ERR_DISCOVERY' })
     expect(await ignored.over).toMatchObject({ message: `write CONNECT_TIMEOUT 127.0.0.1:${second}` })
     for (const it of [rude, silent]) it.close()
@@ -538,7 +537,7 @@ const checks = (): void => {
 
   it('reports why it cannot connect', async () => {
     const reason = async (connection: string): Promise<unknown> => {
-      await using node = new Follower(postgres({ connection }))
+      await using node = new Follower(postgres({ connection, channel: newChannel() }))
       return await node.over
     }
     const nobody = await freePort()
@@ -591,7 +590,12 @@ describe('the postgres options', () => {
     [{ silentHeartbeats: 1 }],
     [{ maxNames: 0 }],
   ])('are rejected: %j', (options) => {
-    expect(() => postgres(options as never)).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION' }))
+    const given = options === null || Array.isArray(options) ? options : { channel: 'shop', ...options }
+    expect(() => postgres(given as never)).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION' }))
+  })
+
+  it('need a channel, so that the cookie never reaches the database', () => {
+    expect(() => postgres({ connection: 'postgres://127.0.0.1/shop' } as never)).toThrow(/^channel: .*channel_name/)
   })
 
   it('are rejected without showing a password', () => {

@@ -5,6 +5,7 @@ import { Empty, Waiting } from '../../ui/empty.tsx'
 import { formatCount, formatMs, plural } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
+import { RedactedNote } from '../../ui/redacted-note.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { ActorFinder } from './actor-finder.tsx'
 
@@ -95,6 +96,7 @@ export function ActorsPanel() {
 
   return (
     <section class="card" aria-labelledby="actors-title">
+      <RedactedNote />
       <ActorFinder classes={classes.map(({ name }) => name)} />
       <Table caption="Actor classes" columns={CLASS_COLUMNS} rows={classes} keyOf={({ name }) => name} />
       {total > classes.length && <p class="soft">{plural(total - classes.length, 'more class', 'more classes')}.</p>}

@@ -2,6 +2,7 @@ import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
+import { RedactedNote } from '../../ui/redacted-note.tsx'
 import { Tabs } from '../../ui/tabs.tsx'
 import { LiveTail } from './live-tail.tsx'
 import { PubSubNodes } from './pubsub-nodes.tsx'
@@ -47,6 +48,8 @@ export function PubSubPanel() {
         <TopicTable pubsub={current} {...(current.here && overview.tail ? { onTail: setTopic } : {})} />
         {current.here && overview.tail ? (
           <LiveTail key={current.name} pubsub={current.name} topic={topic} onTopic={setTopic} />
+        ) : overview.redacted ? (
+          <RedactedNote />
         ) : (
           <p class="soft">
             {overview.tail

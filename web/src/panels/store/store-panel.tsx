@@ -4,6 +4,7 @@ import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { plural, shortName } from '../../ui/format.ts'
+import { RedactedNote } from '../../ui/redacted-note.tsx'
 import { Tabs } from '../../ui/tabs.tsx'
 import { sortStores } from '../../ui/user-first.ts'
 import { FunctionTable } from './function-table.tsx'
@@ -16,8 +17,9 @@ import { StoreOutage, StoreQuorum } from './store-quorum.tsx'
 /** The nodes, keys and functions of a store. */
 export function StorePanel() {
   const stores = useSection('store')
+  const overview = useSection('overview')
   const [selected, setSelected] = useParam('store')
-  if (stores === undefined) return <Waiting />
+  if (stores === undefined || overview === undefined) return <Waiting />
 
   const sorted = sortStores(stores.stores)
   const [first] = sorted
@@ -54,7 +56,7 @@ export function StorePanel() {
         <QueueTable store={current} />
         <StoreNodes store={current} />
         <RoleTable store={current} />
-        <KeyTable key={current.name} store={current.name} />
+        {overview.redacted ? <RedactedNote /> : <KeyTable key={current.name} store={current.name} />}
         <FunctionTable store={current} />
       </Tabs>
     </section>

@@ -1,0 +1,59 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { Actor } from '../../../src/index.ts'
+import { openDashboard } from '../../../src/observe/dashboard.ts'
+import { SECTIONS } from '../../../src/observe/sections/sections.ts'
+import { Cluster } from '../../support/cluster.ts'
+
+const TOKEN = 'a-token-of-the-operator'
+
+class Cart extends Actor {
+  async total(): Promise<number> {
+    await sleep(5)
+    return 0
+  }
+}
+
+it.each(['its own node', 'a peer'])('a dashboard without a token hides the secret names of %s', async (where) => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a', { cluster: 'shop' })
+  const viewer = where === 'a peer' ? await cluster.join('b', { cluster: 'shop' }) : node
+  await using open = await openDashboard(viewer)
+  await using guarded = await openDashboard(viewer, { token: TOKEN })
+
+  const store = node.store({ name: 'logins' })
+  await store.put('key-hush', 1)
+  await using _lock = await store.lock('lock-hush')
+  store.emit('refresh-failed', 'stale-hush', new Error('no row for stale-hush'))
+  node.pubsub('Mail').subscribe('topic-hush', { onMessage() {} })
+  await node.hostActors({ Cart })
+  await node.actor<Cart>('Cart', 'actor-hush').total()
+
+  const get = (url: string, path: string) =>
+    fetch(`${url}api/${path}`, { headers: { authorization: `Bearer ${TOKEN}` } })
+  const sections = async (url: string) =>
+    (await Promise.all(SECTIONS.map(async (name) => await (await get(url, name)).text()))).join()
+  // An observatory requests all parts of the reports only while someone follows it.
+  const feeds = await Promise.all([open, guarded].map(({ url }) => get(url, 'events')))
+  const found = async (url: string, pattern: RegExp) => new Set((await sections(url)).match(pattern)).size
+  await expect.poll(() => found(guarded.url, /(lock|stale|topic|actor)-hush/g), { timeout: 20_000 }).toBe(4)
+  await expect
+    .poll(() => found(open.url, /"(name|topic|id)":"\(hidden|could not recompute a value/g), { timeout: 20_000 })
+    .toBe(4)
+  expect(await sections(open.url)).not.toContain('hush')
+  await Promise.all(feeds.map(({ body }) => body?.cancel()))
+
+  expect(await (await get(guarded.url, 'page?list=keys&store=logins')).text()).toContain('key-hush')
+  const lists = [
+    'keys&store=logins',
+    'locks&store=logins',
+    'topics&pubsub=Mail',
+    'search&filter=key',
+    'actors&class=Cart&id=x',
+  ]
+  for (const path of [...lists.map((list) => `page?list=${list}`), 'tail?pubsub=Mail&topic=*']) {
+    const response = await get(open.url, path)
+    expect([response.status, await response.text()], path).toEqual([403, expect.stringContaining('with a token')])
+  }
+  expect((await get(open.url, `page?list=processes&node=${node.name}`)).status).toBe(200)
+})
