@@ -2,6 +2,7 @@
 import Fastify from 'fastify'
 import { Pool } from 'undici'
 import { callers } from '../harness/callers.mjs'
+import { readCertificates } from '../harness/certificates.mjs'
 import { lists, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 
@@ -10,13 +11,16 @@ const headers = { 'content-type': 'application/json' }
 let pool
 
 await serveCommands({
-  async listen() {
-    const app = Fastify().post('/echo', async ({ body }) => body)
+  async listen(certificates) {
+    const app = Fastify({ https: certificates ? readCertificates(certificates) : null }).post(
+      '/echo',
+      async ({ body }) => body,
+    )
     for (const [name, rows] of Object.entries(lists)) app.get(`/${name}`, async () => rows)
     return { address: await app.listen({ host: '127.0.0.1', port: 0 }) }
   },
-  connect(origin) {
-    pool = new Pool(origin)
+  connect(origin, certificates) {
+    pool = new Pool(origin, certificates ? { connect: { ca: readCertificates(certificates).ca } } : {})
   },
   ...callers({
     async echo(map) {

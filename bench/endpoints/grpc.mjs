@@ -4,6 +4,7 @@ import { promisify } from 'node:util'
 import grpc from '@grpc/grpc-js'
 import { loadSync } from '@grpc/proto-loader'
 import { callers } from '../harness/callers.mjs'
+import { readCertificates } from '../harness/certificates.mjs'
 import { lists, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 
@@ -15,7 +16,7 @@ let echo
 let list
 
 await serveCommands({
-  async listen() {
+  async listen(certificates) {
     const server = new grpc.Server()
     /** @type {grpc.handleUnaryCall<object, object>} */
     const handleEcho = ({ request }, reply) => reply(null, request)
@@ -23,10 +24,17 @@ await serveCommands({
     const handleList = ({ request }, reply) => reply(null, { rows: lists[request.name] })
     server.addService(Bench.service, { echo: handleEcho, list: handleList })
     const bind = promisify(server.bindAsync).bind(server)
-    return { address: await bind('127.0.0.1:0', grpc.ServerCredentials.createInsecure()) }
+    const tls = certificates && readCertificates(certificates)
+    const credentials = tls
+      ? grpc.ServerCredentials.createSsl(null, [{ private_key: tls.key, cert_chain: tls.cert }])
+      : grpc.ServerCredentials.createInsecure()
+    return { address: await bind('127.0.0.1:0', credentials) }
   },
-  connect(port) {
-    const client = new Bench(`127.0.0.1:${port}`, grpc.credentials.createInsecure(), { 'grpc.enable_http_proxy': 0 })
+  connect(port, certificates) {
+    const credentials = certificates
+      ? grpc.credentials.createSsl(readCertificates(certificates).ca)
+      : grpc.credentials.createInsecure()
+    const client = new Bench(`127.0.0.1:${port}`, credentials, { 'grpc.enable_http_proxy': 0 })
     echo = promisify(/** @type {Function} */ (client.echo)).bind(client)
     list = promisify(/** @type {Function} */ (client.list)).bind(client)
   },

@@ -1,7 +1,9 @@
 /** A protocol as a team would write it: JSON lines over `node:net`, with batched writes, call IDs and timeouts. */
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
+import * as tls from 'node:tls'
 import { callers } from '../harness/callers.mjs'
+import { readCertificates } from '../harness/certificates.mjs'
 import { lists, reading, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
@@ -54,23 +56,28 @@ function call(value) {
 }
 
 await serveCommands({
-  async listen() {
-    const server = createServer({ noDelay: true }, (connected) =>
+  async listen(certificates) {
+    /** @param {import('node:net').Socket} connected */
+    const serve = (connected) =>
       open(connected, (id, value) =>
         id === ONE_WAY ? tally.take(value.id) : send(id, typeof value === 'string' ? lists[value] : value),
-      ),
-    )
+      )
+    const server = certificates
+      ? tls.createServer({ noDelay: true, ...readCertificates(certificates) }, serve)
+      : createServer({ noDelay: true }, serve)
     await once(server.listen(0, '127.0.0.1'), 'listening')
     return { address: /** @type {import('node:net').AddressInfo} */ (server.address()).port }
   },
-  async connect(port) {
-    open(connect({ host: '127.0.0.1', port: Number(port), noDelay: true }), (id, value) => {
+  async connect(port, certificates) {
+    const to = { host: '127.0.0.1', port: Number(port) }
+    const dialed = certificates ? tls.connect({ ...to, ca: readCertificates(certificates).ca }) : connect(to)
+    open(dialed.setNoDelay(), (id, value) => {
       const call = pending.get(id)
       pending.delete(id)
       clearTimeout(call?.timer)
       call?.resolve(value)
     })
-    await once(socket, 'connect')
+    await once(socket, certificates ? 'secureConnect' : 'connect')
   },
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),

@@ -37,9 +37,14 @@ async function flood(payload, count) {
   await nats.flush()
 }
 
+/** @param {string | undefined} port @param {string | undefined} certificates */
+function dial(port, certificates) {
+  return connect({ servers: `127.0.0.1:${port}`, ...(certificates && { tls: { caFile: `${certificates}/ca.crt` } }) })
+}
+
 await serveCommands({
-  async listen(port) {
-    nats = await connect({ servers: `127.0.0.1:${port}` })
+  async listen(port, certificates) {
+    nats = await dial(port, certificates)
     nats.subscribe('bench.tuple', { callback: (_error, message) => tally.take(message.json()[1]) })
     nats.subscribe('bench.map', { callback: (_error, message) => tally.take(message.json().id) })
     for (const name of ['1KiB', '64KiB', '1MiB']) {
@@ -55,8 +60,8 @@ await serveCommands({
     await nats.flush()
     return { address: port }
   },
-  async connect(port) {
-    nats = await connect({ servers: `127.0.0.1:${port}` })
+  async connect(port, certificates) {
+    nats = await dial(port, certificates)
   },
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),

@@ -19,7 +19,7 @@ let echo
 let proxy
 /** Resolves when all monitors have fired. @type {Promise<unknown>} */
 let allFired
-/** @type {{ types?: typeof moneyTypes }} */
+/** @type {{ types?: typeof moneyTypes, plaintext?: 'never' }} */
 const registered = {}
 
 /** @param {string} payload */
@@ -65,6 +65,10 @@ await serveCommands({
     if (kind === 'ecto') return asEctoStructs(entry)
     registered.types = moneyTypes
     return withInstances()
+  },
+  /** Encrypts links as it does between machines. Must precede `listen`. */
+  encrypt() {
+    registered.plaintext = 'never'
   },
   async listen(entry, name, cookie, epmdPort, certificates) {
     tsunagi = await import(/** @type {string} */ (entry))

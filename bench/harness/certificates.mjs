@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /**
@@ -21,4 +21,10 @@ export function makeCertificates(folder) {
   const both = `{certfile,"${join(folder, 'node.crt')}"},{keyfile,"${join(folder, 'node.key')}"},{cacertfile,"${join(folder, 'ca.crt')}"},{verify,verify_peer}`
   writeFileSync(join(folder, 'dist.conf'), `[{server,[${both},{fail_if_no_peer_cert,true}]},{client,[${both}]}].\n`)
   return folder
+}
+
+/** Reads what {@link makeCertificates} has created, as options for `node:tls`. @param {string} folder */
+export function readCertificates(folder) {
+  const read = (/** @type {string} */ name) => readFileSync(join(folder, name))
+  return { ca: read('ca.crt'), cert: read('node.crt'), key: read('node.key') }
 }

@@ -142,6 +142,12 @@ export class Stage {
     })
   }
 
+  /** The port of a second nats-server, which requires TLS. */
+  secureNatsServer() {
+    const tls = ['--tls', '--tlscert', `${this.certificates()}/node.crt`, '--tlskey', `${this.certificates()}/node.key`]
+    return this.#server('nats-server with TLS', (port) => ['nats-server', '-a', '127.0.0.1', '-p', `${port}`, ...tls])
+  }
+
   /** The port of a redis-server without persistence that waits for slow readers instead of cutting them off. */
   redisServer() {
     const patient = ['--client-output-buffer-limit', 'pubsub 0 0 0', '--save', '']

@@ -61,6 +61,14 @@ async function secureTsunagiNode(stage) {
 }
 
 /** @param {import('../harness/stage.mjs').Stage} stage */
+async function encryptedNode(stage) {
+  const endpoint = stage.node('tsunagi')
+  await endpoint.ask('encrypt')
+  const { address } = await endpoint.ask('listen', today, stage.nodeName('ts'), stage.cookie, await stage.epmd())
+  return { endpoint, address }
+}
+
+/** @param {import('../harness/stage.mjs').Stage} stage */
 async function secureErlangNode(stage) {
   const flags = ['-proto_dist', 'inet_tls', '-ssl_dist_optfile', `${stage.certificates()}/dist.conf`]
   const endpoint = await stage.erlang(stage.nodeName('erl'), 'bench_node', flags)
@@ -70,6 +78,14 @@ async function secureErlangNode(stage) {
 
 /** @type {Participant} */
 export const tsunagi = { name: 'tsunagi', title: 'Tsunagi → Tsunagi', needs: [], open: pair(tsunagiNode, tsunagiNode) }
+
+/** The link that two machines get by default. @type {Participant} */
+export const tsunagiEncrypted = {
+  name: 'tsunagi-encrypted',
+  title: 'Tsunagi → Tsunagi, encrypted',
+  needs: [],
+  open: pair(encryptedNode, encryptedNode),
+}
 
 /** @type {Participant} */
 export const tsunagiReleased = {

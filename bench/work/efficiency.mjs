@@ -29,6 +29,11 @@ export function measureSends(pair, pids, ms) {
   return measure(pids, ms, (count) => flood(pair, 'map', count))
 }
 
+/** Sends binaries of 1 MiB one way. @param {Pair} pair @param {number[]} pids @param {number} ms */
+export function measureLargeSends(pair, pids, ms) {
+  return measure(pids, ms, (count) => flood(pair, '1MiB', count))
+}
+
 /** Echoes the five-key map from one caller, with each endpoint on its own core. @param {Pair} pair */
 export async function measureLatency(pair) {
   place(pair, 'apart')
