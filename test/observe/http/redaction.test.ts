@@ -24,7 +24,6 @@ it.each(['its own node', 'a peer'])('a dashboard without a token hides the secre
   const store = node.store({ name: 'logins' })
   await store.put('key-hush', 1)
   await using _lock = await store.lock('lock-hush')
-  store.emit('refresh-failed', 'stale-hush', new Error('no row for stale-hush'))
   node.pubsub('Mail').subscribe('topic-hush', { onMessage() {} })
   await node.hostActors({ Cart })
   await node.actor<Cart>('Cart', 'actor-hush').total()
@@ -36,7 +35,10 @@ it.each(['its own node', 'a peer'])('a dashboard without a token hides the secre
   // An observatory requests all parts of the reports only while someone follows it.
   const feeds = await Promise.all([open, guarded].map(({ url }) => get(url, 'events')))
   const found = async (url: string, pattern: RegExp) => new Set((await sections(url)).match(pattern)).size
-  await expect.poll(() => found(guarded.url, /(lock|stale|topic|actor)-hush/g), { timeout: 20_000 }).toBe(4)
+  // The journal follows a store once a report has listed it.
+  await expect.poll(() => found(guarded.url, /(lock|topic|actor)-hush/g), { timeout: 20_000 }).toBe(3)
+  store.emit('refresh-failed', 'stale-hush', new Error('no row for stale-hush'))
+  await expect.poll(() => found(guarded.url, /stale-hush/g), { timeout: 20_000 }).toBe(1)
   await expect
     .poll(() => found(open.url, /"(name|topic|id)":"\(hidden|could not recompute a value/g), { timeout: 20_000 })
     .toBe(4)
