@@ -314,7 +314,8 @@ export class Log {
   #entries: LogEntry[] = []
   /** Number of trimmed slots at the front of `#entries`. The array is compacted in batches. */
   #dropped = 0
-  #bytes = 0
+  /** The running total of sizes before each slot of `#entries`, and after the last, so that no entry is measured twice. */
+  #offsets = [0]
   /** See {@link Log.share}. */
   #shared = 0
   /**
@@ -334,7 +335,7 @@ export class Log {
   }
 
   get bytes(): number {
-    return this.#bytes
+    return this.#bytesBetween(this.#dropped, this.#entries.length)
   }
 
   /** The version at an index, or undefined if the log does not have that entry. */
@@ -352,10 +353,7 @@ export class Log {
     let end = index - this.#base.sequence + this.#dropped
     const start = end
     const limit = Math.min(this.#entries.length, start + lastIndex - index)
-    for (let room = bytes; end < limit; end++) {
-      room -= sizeOf(this.#entries[end] as LogEntry)
-      if (room < 0 && end > start) break
-    }
+    while (end < limit && (end === start || this.#bytesBetween(start, end + 1) <= bytes)) end++
 
     const base = this.#base.sequence - this.#dropped
     if (this.#cached?.start !== base + start || this.#cached.end !== base + end) {
@@ -366,14 +364,17 @@ export class Log {
 
   /** The total size of the entries after `index`. */
   bytesAfter(index: number): number {
-    let bytes = 0
-    for (let next = this.last.sequence; next > index; next--) bytes += sizeOf(this.entry(next) as LogEntry)
-    return bytes
+    const { length } = this.#entries
+    return this.#bytesBetween(Math.min(length, index - this.#base.sequence + this.#dropped), length)
+  }
+
+  #bytesBetween(start: number, end: number): number {
+    return (this.#offsets[end] as number) - (this.#offsets[start] as number)
   }
 
   append(entry: LogEntry): void {
+    this.#offsets.push((this.#offsets[this.#entries.length] as number) + sizeOf(entry))
     this.#entries.push(entry)
-    this.#bytes += sizeOf(entry)
   }
 
   /**
@@ -403,7 +404,8 @@ export class Log {
     this.#cached = undefined
     const kept = Math.max(0, index - this.#base.sequence) + this.#dropped
     this.#shared = Math.min(this.#shared, index)
-    for (const entry of this.#entries.splice(kept)) this.#bytes -= sizeOf(entry)
+    this.#entries.splice(kept)
+    this.#offsets.splice(kept + 1)
   }
 
   /** Empties the log. The next entry follows `base`, the last entry included in a snapshot. */
@@ -412,7 +414,7 @@ export class Log {
     this.#base = base
     this.#entries = []
     this.#dropped = 0
-    this.#bytes = 0
+    this.#offsets = [0]
     this.#shared = 0
   }
 
@@ -420,16 +422,16 @@ export class Log {
   trim(index: number, bounds: LogBounds): void {
     while (
       this.#base.sequence < index &&
-      (this.#entries.length - this.#dropped > bounds.entries || this.#bytes > bounds.bytes)
+      (this.#entries.length - this.#dropped > bounds.entries || this.bytes > bounds.bytes)
     ) {
       const entry = this.#entries[this.#dropped]
       if (entry === undefined) break
       this.#entries[this.#dropped++] = TRIMMED_ENTRY
-      this.#bytes -= sizeOf(entry)
       this.#base = entry.version
     }
     if (this.#dropped > 1024 && this.#dropped * 2 > this.#entries.length) {
       this.#entries = this.#entries.slice(this.#dropped)
+      this.#offsets = this.#offsets.slice(this.#dropped)
       this.#dropped = 0
     }
   }

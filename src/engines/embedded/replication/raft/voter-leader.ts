@@ -29,8 +29,6 @@ export class VoterLeader extends LogLeader {
   #leaseUntil: number
   /** Earlier entries are committed only through this one: see {@link advanceCommit} and {@link votersChanged}. */
   #firstToCommit: number
-  /** The size of the entries that this leader has appended, and that are not applied yet. */
-  #uncommittedBytes = 0
   readonly #check: LeadershipCheck
   /** The round that each read waits for. */
   readonly #rounds = new WeakMap<IndexQuery, number>()
@@ -148,21 +146,17 @@ export class VoterLeader extends LogLeader {
 
   protected canAppend(request: Request): boolean {
     if (this.canStart !== undefined || this.succession.isTransferring) return false
-    const window = UNCOMMITTED_QUOTA_SHARE * this.replica.quota.bytes
-    return window <= 0 || this.#uncommittedBytes === 0 || this.#uncommittedBytes + sizeOf(request) <= window
-  }
-
-  protected override entryAppended(entry: LogEntry): void {
-    this.#uncommittedBytes += sizeOf(entry)
+    const { commitIndex, log, quota } = this.replica
+    const window = UNCOMMITTED_QUOTA_SHARE * quota.bytes
+    if (window <= 0 || window === Number.POSITIVE_INFINITY) return true
+    // The entries of earlier terms, and the first of this one, are committed without any room.
+    const uncommitted = log.bytesAfter(Math.max(commitIndex, this.facts.termStart))
+    return uncommitted === 0 || uncommitted + sizeOf(request) <= window
   }
 
   override applied(entry: LogEntry): void {
     super.applied(entry)
     if (entry.operation.kind === 'configure') this.succession.isReviewDue = true
-    // A founder's first entry precedes its leadership.
-    if (entry.version.sequence >= this.facts.termStart) {
-      this.#uncommittedBytes = Math.max(0, this.#uncommittedBytes - sizeOf(entry))
-    }
   }
 
   /** A member that only lags is not missing, because it will catch up. Other voters are replaced if they are missing. */

@@ -412,11 +412,8 @@ export abstract class LogLeader {
     const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
     const entry = { version, at, client, request, floor, operation }
     log.append(entry)
-    this.entryAppended(entry)
     this.#speculative.appended(entry)
   }
-
-  protected entryAppended(_entry: LogEntry): void {}
 
   /** Called when an entry has been applied to this node's table. */
   applied(entry: LogEntry): void {
