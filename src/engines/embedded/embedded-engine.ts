@@ -46,6 +46,7 @@ import { withoutSizeRecords } from './replication/log/size-records.ts'
 import type { VoterReplica } from './replication/raft/voter-replica.ts'
 import { warnIfClockStands } from './standing-clock.ts'
 import { StoreFounder } from './store-founder.ts'
+import { Ticker, type TickerHost } from './ticker.ts'
 import { logYield, splitError } from './two-histories.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
@@ -72,8 +73,6 @@ export function mesh(): EngineFactory {
 
 /** Maximum number of snapshot changes delivered per event loop turn. */
 const CHANGES_PER_TURN = 2000
-/** A process is idle if it uses less than this fraction of one core. */
-const IDLE_CPU_FRACTION = 0.1
 
 /**
  * Drives a replica: feeds it messages, ticks and completed saves, and executes its actions. Messages and saves are
@@ -98,6 +97,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #waiters: ReadyWaiters
   readonly #capacity: Capacity
   readonly #quota: DiskQuota
+  readonly #ticker: Ticker
   readonly #unregister: readonly (() => void)[]
   #stopWaitingForGate: (() => void) | undefined
   #isFlushDue = false
@@ -105,12 +105,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   #configuration: Configuration | undefined
   /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
-  #timer: Timer | undefined
   #fakeClockCheck: Timer | undefined
-  /** The last sample of this process's CPU time, in milliseconds. */
-  #cpu = { at: Number.NEGATIVE_INFINITY, time: 0 }
-  /** The time of the last regular tick. */
-  #tickedAt = Number.NEGATIVE_INFINITY
   #closing: Promise<void> | undefined
 
   /**
@@ -134,6 +129,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#admission = new Admission(context, reader)
     this.#changes = new ChangeQueue((change) => observer.change?.(change))
 
+    this.#ticker = new Ticker(context.clock, replica, this.#tickerHost())
     this.#lifecycle = new StoreLifecycle(replica, this.#lifecycleHost(), context.clock.now())
     this.#waiters = new ReadyWaiters(context, this.#lifecycle, replica)
     this.#channel = new PeerChannel(context, replica, {
@@ -349,7 +345,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#lifecycle.close(clock.now(), internalsOf(host).shutdown.confirmMs)
     if (!this.#isClosed) {
       this.#executeActions()
-      this.#scheduleTick(0)
+      this.#ticker.schedule(0)
       await this.#waiters.closed()
     }
 
@@ -369,7 +365,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     if (this.#hasSaidBye) return
     this.#hasSaidBye = true
     this.#lifecycle.abort()
-    this.#timer?.cancel()
+    this.#ticker.stop()
     resignOnSigterm(this.#resign, false)
     this.#replica.close()
     this.#executeActions()
@@ -403,7 +399,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#lifecycle.opened(this.#context.clock.now())
     this.#executeActions()
     this.#channel.join()
-    this.#scheduleTick(0)
+    this.#ticker.schedule(0)
     this.#waiters.check()
     this.#fakeClockCheck = warnIfClockStands(this.#context, () => this.#lifecycle.isReady)
   }
@@ -432,8 +428,28 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       peers: internalsOf(this.#context.host),
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
-      openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#wake),
+      openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#ticker.wake),
       isCutOff: () => initialDiscovery.bootstrap.isCutOff,
+    }
+  }
+
+  #tickerHost(): TickerHost {
+    return {
+      handle: (event) => this.#handle(event),
+      tick: (now) => {
+        this.#lifecycle.tick(now)
+        this.#storage?.tick(now)
+      },
+      maintain: (now) => {
+        this.#replica.reportReads()
+        this.#calls.tick(now)
+        this.#fetcher.tick(now)
+        this.#capacity.tick(now)
+        this.#quota.update()
+        this.#votersChanged()
+      },
+      isQuiet: (now) => this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now),
+      keepsProcessAlive: () => this.#lifecycle.phase === 'closing',
     }
   }
 
@@ -446,9 +462,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     event(now)
     this.#executeActions()
     this.#flushSoon(own)
-    const { ticks } = this.#replica
-    if (!ticks.isSlow || this.#isQuiet(now)) return
-    this.#scheduleTick(ticks.next(now, false))
+    this.#ticker.eventHandled(now)
   }
 
   /** A save already covers a whole batch, so its acknowledgments gain nothing by waiting for the end of the turn. */
@@ -456,11 +470,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     if (!this.#isFlushDue) nextTick(this.#flush)
     this.#isFlushDue = true
     this.#handle((now) => this.#replica.saved(id, now))
-  }
-
-  /** Whether no deadline can expire before the next heartbeat. */
-  #isQuiet(now: number): boolean {
-    return this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now)
   }
 
   /**
@@ -504,63 +513,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     resignOnSigterm(this.#resign, canMove && isElsewhere)
   }
 
-  #scheduleTick(delay: number): void {
-    this.#timer?.cancel()
-    const tick = (): void => this.#handle((now) => this.#tickRegularly(now, delay === 0))
-    this.#timer = this.#context.clock.after(delay, tick, { keepAlive: this.#lifecycle.phase === 'closing' })
-  }
-
-  #tickRegularly(now: number, isFirst = false): void {
-    this.#tickedAt = now
-    this.#tick(now)
-    this.#replica.reportReads()
-    this.#calls.tick(now)
-    this.#fetcher.tick(now)
-    this.#capacity.tick(now)
-    this.#quota.update()
-    this.#votersChanged()
-    const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
-    const next = this.#replica.ticks.tick(now, isQuiet, this.#replica.acceptsWrites)
-    this.#scheduleTick(next)
-  }
-
-  /**
-   * Whether ticks can slow down. Frequent ticks are needed to detect a blocked event loop, but a process that uses
-   * almost no CPU cannot be blocked for long. Event loop utilization is a worse signal, because it also rises when
-   * other processes compete for the CPU.
-   */
-  #isLoopIdle(now: number): boolean {
-    const before = this.#cpu
-    const { user, system } = process.cpuUsage()
-    this.#cpu = { at: now, time: (user + system) / 1000 }
-    return this.#cpu.time - before.time < IDLE_CPU_FRACTION * (now - before.at)
-  }
-
-  /** An idle follower ticks when a heartbeat arrives, which saves a timer wakeup. */
-  #tickWithHeartbeat(now: number): void {
-    const { acceptsWrites, ticks } = this.#replica
-    if (!ticks.isSlow || acceptsWrites || now - this.#tickedAt < 0.7 * this.#context.options.heartbeat) return
-    this.#tickRegularly(now)
-  }
-
-  readonly #wake = (): void => this.#handle((now) => this.#tick(now))
-
-  /** A timer can fire slightly early. The replica would then find nothing due, and it asks for each time only once. */
-  #wakeAfter(delay: number): void {
-    const { clock } = this.#context
-    const dueAt = clock.now() + delay
-    clock.after(delay, () => {
-      const leftMs = dueAt - clock.now()
-      if (leftMs > 0) this.#wakeAfter(leftMs)
-      else this.#wake()
-    })
-  }
-
-  #tick(now: number): void {
-    this.#lifecycle.tick(now)
-    this.#storage?.tick(now)
-  }
-
   #receive(peer: string, message: ReplicaMessage): void {
     if (message.kind === 'value-request') return this.#fetcher.answer(peer, message)
     if (message.kind === 'value-answer') return this.#fetcher.answerReceived(peer, message)
@@ -573,7 +525,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       if (message.kind !== 'submit') {
         this.#waiters.received(message, now)
         this.#replica.receive(peer, message, now)
-        return this.#tickWithHeartbeat(now)
+        return this.#ticker.messageReceived(now)
       }
 
       const requests = message.requests.filter((request) => !this.#admission.hasGuardedKey(request))
@@ -630,7 +582,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         this.#quota.update()
         return this.#context.observer.loader?.(action.name)
       case 'wake':
-        return this.#wakeAfter(action.delay)
+        return this.#ticker.wakeAfter(action.delay)
       case 'full-transfer':
         return logFullTransfer(this.#context, action, this.#replica.table.bytes)
       case 'founded':

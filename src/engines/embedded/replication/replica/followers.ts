@@ -1,6 +1,6 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import type { LeaderComparison } from '../log/comparison.ts'
-import { type Log, sizeOf } from '../log/log.ts'
+import type { Log } from '../log/log.ts'
 import type { Append, DifferencesPart, SnapshotPart } from '../log/messages.ts'
 import type { Snapshot } from '../log/snapshot.ts'
 import { HeldRequests } from './held-requests.ts'
@@ -290,9 +290,8 @@ export class FollowerProgress {
       if (previous === undefined) return
 
       const entries = log.after(previous.sequence, MAX_MESSAGE_BYTES, limit)
-      let bytes = 0
-      for (const entry of entries) bytes += sizeOf(entry)
       this.#nextIndex += entries.length
+      const bytes = log.bytesAfter(previous.sequence) - log.bytesAfter(this.sentIndex)
       this.#sent.push({ lastIndex: this.#nextIndex - 1, bytes })
       this.#sentBytes += bytes
       yield this.#append(head, previous, entries, heartbeatDue)
