@@ -118,7 +118,9 @@ function chooseSource(copies: readonly Copy[]): Copy {
 
   const byLog = (a: Copy, b: Copy): number => lastOf(b).compare(lastOf(a)) || Number(!b.defect) - Number(!a.defect)
   const [latest] = current.toSorted(byLog) as [Copy]
-  if (latest.defect === undefined) return { ...latest, isComplete: current.some(({ isComplete }) => isComplete) }
+  // An earlier log may have an outdated set of voters.
+  const isComplete = current.some((copy) => copy.last === latest.last && copy.isComplete)
+  if (latest.defect === undefined) return { ...latest, isComplete }
   throw new StoreError('ERR_NO_QUORUM', refusal(`${latest.node} has the latest log, but ${latest.defect}`))
 }
 

@@ -81,6 +81,26 @@ describe('tsunagi store recover', () => {
     expect(exported).toMatchObject({ code: 0, text: expect.stringContaining('exported 2 keys') })
   }, 90_000)
 
+  it('admits a possible loss although a copy with an outdated set of voters has a quorum', async () => {
+    const open = async (name: string, connectTo: string[]) => {
+      const node = await cluster.start(name, { connectTo: connectTo.map((peer) => `${peer}@127.0.0.1`) })
+      return { node, store: node.store({ directory: join(root, name) }) }
+    }
+    const c = await open('c', [])
+    await c.store.ready()
+    const [a, b] = [await open('a', ['c']), await open('b', ['a', 'c'])]
+    await Promise.all([a, b].map(({ store }) => store.ready({ nodes: 2, timeout: 30_000 })))
+    await c.store.put('first', 1, { durability: 'all' })
+    await a.node.close()
+    await b.node.leave()
+    await c.store.put('second', 2)
+    await c.node.close()
+
+    const [first] = [await open('a', []), await open('b', ['a'])]
+    await expect(first.store.put('third', 3)).rejects.toThrow()
+    expect(await recover('a')).toMatchObject({ code: 0, text: expect.stringContaining('may be lost') })
+  }, 90_000)
+
   it('founds an empty store if a listed node rejects the cookie', async () => {
     await cluster.start('other', { cookie: 'another' })
     const node = await cluster.start('a', { connectTo: ['other@127.0.0.1'] })

@@ -22,7 +22,7 @@ export interface CopyReport {
   readonly peers: readonly string[]
   /** The voters that are not connected. */
   readonly missing: readonly string[]
-  /** Whether the latest log among the peers has every acknowledged write. */
+  /** Whether this copy has every acknowledged write, provided that no peer has a later log. */
   readonly isComplete: boolean
   /** Whether this copy has stopped, because the store has two histories. */
   readonly isSplit: boolean
