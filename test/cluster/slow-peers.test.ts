@@ -45,7 +45,7 @@ it('a peer is dialed while another name is pending, and the partial answer is a 
 
   await topology.firstRefresh
   expect(topology.lastResult?.errors).toMatchObject([{ message: 'the name off.local did not resolve in time' }])
-  expect(internalsOf(node).initialDiscovery.bootstrap.doubt).toContain('off.local')
+  expect(internalsOf(node).initialDiscovery.bootstrap.doubt(true)).toContain('off.local')
 
   await old.close()
   expect((await topology.refresh()).found.toSorted()).toEqual([old.name, other.name])

@@ -25,7 +25,7 @@ function answered(kind, names, more = {}) {
 }
 const exclusive = { peers: answered('list', [SELF], { source: { kind: 'list', isExclusive: true } }).app }
 
-function doubtOf({ lookups = {}, peers = {}, connectTo = [] }) {
+function doubtOf({ lookups = {}, peers = {}, connectTo = [], isOnDisk = false }) {
   const connectors = Object.entries(peers).map(([name, state]) => {
     const interests = [...(lookups.app ? ['topology:app'] : []), ...(connectTo.includes(name) ? ['connectTo'] : [])]
     return { peer: { name }, wanted: true, interests, ...state }
@@ -37,7 +37,7 @@ function doubtOf({ lookups = {}, peers = {}, connectTo = [] }) {
     peers: { connectors, find: ({ name }) => connectors.find(({ peer }) => peer.name === name) },
   })
   for (const [name, outcome] of Object.entries(lookups)) bootstrap.lookups.set(name, outcome)
-  return bootstrap.doubt
+  return bootstrap.doubt(isOnDisk)
 }
 
 const local = (state) => ({ connectTo: [LOCAL], peers: { [LOCAL]: state } })
@@ -110,6 +110,11 @@ describe('with a fixed list', () => {
   })
 
   it.each([
+    [
+      'a host that refuses may have the store on disk',
+      { ...found('list', { [B]: member, [C]: refuses }), isOnDisk: true },
+      /each of its hosts.*10.0.0.3/,
+    ],
     ['one of two hosts refuses', found('list', { [B]: refuses }), /most of its hosts.*10.0.0.2/],
     ['a BEAM node would complete the majority', found('list', { [B]: beam, [C]: refuses }), /10.0.0.3/],
     ['the third host is silent', found('list', { [B]: member, [C]: fails('ERR_CONNECT_TIMEOUT') }), /TIMEOUT/],

@@ -21,6 +21,7 @@ interface FounderHost {
 /** Represents an open store to the node's founding service, and tells the replica why it cannot be founded. */
 export class StoreFounder implements Founder {
   readonly isCache: boolean
+  readonly isDurable: boolean
   readonly members: readonly string[] | undefined
   readonly openedAt: number
   readonly #context: EngineContext
@@ -32,6 +33,7 @@ export class StoreFounder implements Founder {
 
   constructor(context: EngineContext, replica: VoterReplica, lifecycle: StoreLifecycle, host: FounderHost) {
     this.isCache = replica.options.cache !== undefined
+    this.isDurable = replica.options.durable
     this.members = replica.options.members
     this.openedAt = replica.options.openedAt
     this.#context = context

@@ -561,10 +561,10 @@ describeTools('kubernetes', ['openssl'], () => {
         await using cluster = await Cluster.create()
         const node = await cluster.start('app', { name: self, topologies: { k8s: { strategy: strategy(api) } } })
         const { bootstrap } = internalsOf(node).initialDiscovery
-        await vi.waitFor(() => expect(bootstrap.doubt).toContain('finds no node'), longWait)
+        await vi.waitFor(() => expect(bootstrap.doubt(true)).toContain('finds no node'), longWait)
 
         api.put(own)
-        await vi.waitFor(() => expect(bootstrap.doubt).toBeUndefined(), longWait)
+        await vi.waitFor(() => expect(bootstrap.doubt(true)).toBeUndefined(), longWait)
       })
     })
 

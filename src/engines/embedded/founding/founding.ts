@@ -27,6 +27,7 @@ export interface Founder extends Recoverable {
   /** Why this node must back no candidate: it sees data that its greeting does not describe. */
   readonly obstacle?: string | undefined
   readonly isCache: boolean
+  readonly isDurable: boolean
   readonly members: readonly string[] | undefined
   /** A Unix time in milliseconds. */
   readonly openedAt: number
@@ -195,9 +196,9 @@ export class FoundingService {
     if (open.doubt !== undefined && now - (open.unfoundedAt ?? now) < NORMAL_START_MS) this.#pollAfter(DOUBT_POLL_MS)
   }
 
-  #doubt({ founder: { members }, wasFounded }: OpenStore): string | undefined {
+  #doubt({ founder: { isCache, isDurable, members }, wasFounded }: OpenStore): string | undefined {
     const { initialDiscovery, self } = this.#internals
-    if (members === undefined) return initialDiscovery.foundingDoubt(wasFounded)
+    if (members === undefined) return initialDiscovery.foundingDoubt(wasFounded, isDurable && !isCache)
 
     // Every candidate needs the same members, so it does not matter which other nodes discovery has missed.
     const absent = members.filter((name) => name !== self.name && !this.#peers.has(name))
