@@ -567,7 +567,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'settled':
         return this.#calls.settled(action.request, action.outcome, action.written)
       case 'refused':
-        return this.#calls.refused(action.request, action)
+        return this.#calls.refused(
+          action.request,
+          action.code === 'ERR_STORE_SPLIT' ? { ...action, message: this.failure?.message ?? action.message } : action,
+        )
       case 'lease':
         return this.#calls.leaseAnswered(action.request, action.verdict)
       case 'lease-lost':

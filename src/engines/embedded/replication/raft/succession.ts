@@ -5,6 +5,7 @@ import type { FollowerProgress, Followers } from '../replica/followers.ts'
 import type { LeaderContext } from '../replica/log-leader.ts'
 import type { TickScheduler } from '../replica/tick-scheduler.ts'
 import { type Copy, toVoter, type VoterOptions } from './copy.ts'
+import type { LeadershipCheck } from './leadership-check.ts'
 import { chooseVoters, type FitNode } from './voter-choice.ts'
 import type { Voters } from './voters.ts'
 
@@ -36,13 +37,22 @@ export class Succession {
   isReviewDue = true
   readonly #replica: SuccessionContext
   readonly #followers: Followers
+  readonly #check: LeadershipCheck
   readonly #append: (operation: Operation) => void
   readonly #since: number
   #transfer: { readonly to: string; readonly until: number } | undefined
   /** After a transfer has timed out, requests get their turn before the next attempt. */
   #nextTransferAt = Number.NEGATIVE_INFINITY
+  /** The heartbeat round that the remaining voters must answer before the set shrinks. */
+  #round: number | undefined
 
-  constructor(replica: SuccessionContext, followers: Followers, append: (operation: Operation) => void) {
+  constructor(
+    replica: SuccessionContext,
+    followers: Followers,
+    check: LeadershipCheck,
+    append: (operation: Operation) => void,
+  ) {
+    this.#check = check
     this.#replica = replica
     this.#followers = followers
     this.#append = append
@@ -51,6 +61,16 @@ export class Succession {
 
   get isTransferring(): boolean {
     return this.#transfer !== undefined
+  }
+
+  /** Called when the configuration, the peers or the proofs have changed. */
+  votersChanged(): void {
+    this.isReviewDue = true
+    this.#round = undefined
+  }
+
+  get awaitsReplies(): boolean {
+    return this.#round !== undefined
   }
 
   /** Takes the next step. Call it only once the leader has committed an entry of its term. */
@@ -67,9 +87,12 @@ export class Succession {
     const [current = [], next] = configuration.sets
     if (next !== undefined) return this.#configure({ sets: [next], isFixed: configuration.isFixed })
     const wanted = chooseVoters(configuration, this.#fitNodes, options.members)
-    if (wanted !== undefined && this.#canCommit(wanted))
+    if (wanted !== undefined && this.#hasMajority(wanted, ({ hasReplied }) => hasReplied)) {
+      if (wanted.length < current.length && !this.#isStillThere(wanted)) return
       return this.#configure({ sets: [current, wanted], isFixed: options.members !== undefined })
+    }
 
+    this.#round = undefined
     const to = this.betterLeader
     if (to === undefined || now < this.#nextTransferAt) return
     this.#transfer = { to, until: now + options.heartbeat }
@@ -134,13 +157,20 @@ export class Succession {
     return fit
   }
 
-  /**
-   * Whether most of a set have answered this leader. The previous leader may be frozen, and a change that needs its
-   * answer would block all writes until it returns.
-   */
-  #canCommit(set: readonly VoterInfo[]): boolean {
-    const { self } = this.#replica.options
-    return 2 * set.filter(({ name }) => name === self || this.#followers.get(name)?.hasReplied).length > set.length
+  /** A change that needs the answer of a frozen node, such as the previous leader, would block all writes until it returns. */
+  #hasMajority(set: readonly VoterInfo[], hasAnswered: (follower: FollowerProgress) => boolean): boolean {
+    const answered = set.filter(({ name }) => {
+      const follower = this.#followers.get(name)
+      return follower === undefined ? name === this.#replica.options.self : hasAnswered(follower)
+    })
+    return 2 * answered.length > set.length
+  }
+
+  /** When two of three voters crash at once, the first disconnect must not make the store depend on the second. */
+  #isStillThere(set: readonly VoterInfo[]): boolean {
+    this.#round ??= this.#check.begin()
+    const round = this.#round
+    return this.#hasMajority(set, (it) => (it.isVoter ? this.#check.confirmedBy(it) >= round : it.hasReplied))
   }
 
   #responds({ followedAt, lastContact }: FollowerProgress): boolean {

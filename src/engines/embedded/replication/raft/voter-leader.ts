@@ -35,8 +35,8 @@ export class VoterLeader extends LogLeader {
 
   constructor(replica: VoterLeaderContext, facts: TermInfo) {
     super(replica, facts)
-    this.succession = new Succession(replica, this.followers, (operation) => this.appendOwn(operation))
     this.#check = new LeadershipCheck(replica.now)
+    this.succession = new Succession(replica, this.followers, this.#check, (operation) => this.appendOwn(operation))
     this.#leaseUntil = replica.now + replica.options.lease * LEASE_SAFETY_FACTOR
     this.#firstToCommit = facts.termStart
     this.heartbeatDue = replica.ticks.takeHeartbeat(replica.now, true)
@@ -53,7 +53,7 @@ export class VoterLeader extends LogLeader {
   votersChanged(): void {
     const { commitIndex, log, now, options, voters } = this.replica
     for (const [name, follower] of this.followers) follower.isVoter = voters.names.has(name)
-    this.succession.isReviewDue = true
+    this.succession.votersChanged()
 
     // A sole voter's disk marks what it commits, but the entries that it saved before it became one have no such mark.
     const wasSole = this.#leaseUntil === Number.POSITIVE_INFINITY
@@ -216,7 +216,7 @@ export class VoterLeader extends LogLeader {
     follower.contacted(Math.min(reply.sentAt, now))
     const hasStoredAll = follower.countsTowardQuorum && reply.matchIndex === reply.hint
     follower.matched(Math.min(reply.matchIndex, log.last.sequence), hasStoredAll)
-    if (follower.hasCaughtUp !== hasCaughtUp) this.succession.isReviewDue = true
+    if (follower.hasCaughtUp !== hasCaughtUp || this.succession.awaitsReplies) this.succession.isReviewDue = true
 
     if (follower.countsTowardQuorum && !voters.isSole) {
       const contact = this.#quorumValue((voter) => voter.lastContact, now)

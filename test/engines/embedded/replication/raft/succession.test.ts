@@ -35,7 +35,18 @@ describe('a change of voters', () => {
     a.disconnect('x')
     expect([votersOf(a), a.replica.log.last.sequence]).toEqual(['a,b,x', 6])
     acknowledge(a, 'b')
+    a.tick(1)
+    acknowledge(a, 'b')
     expect(votersOf(a)).toBe('a,b,x->a,b')
+  })
+
+  it('does not shrink until the remaining voters have answered again, because two may have crashed at once', () => {
+    const a = startLeader(THREE)
+    a.disconnect('b')
+    expect(votersOf(a)).toBe('a,b,c')
+    a.tick(1)
+    acknowledge(a, 'c')
+    expect(votersOf(a)).toBe('a,b,c->a,c')
   })
 
   it('promotes a learner only once it has stored what was committed when it arrived', () => {
@@ -76,6 +87,8 @@ describe('a leader that resigns', () => {
   it('leads until its removal is committed, without counting itself in the new set', () => {
     const a = startLeader(THREE)
     resign(a)
+    a.tick(1)
+    acknowledge(a, 'bc')
     acknowledge(a, 'b')
     expect(votersOf(a)).toBe('a,b,c->b,c')
     acknowledge(a, 'c')
