@@ -145,7 +145,6 @@ export const sidebar: Section[] = [
       { text: 'Error codes', link: '/reference/errors' },
       { text: 'Scale and limits', link: '/reference/limits' },
       { text: 'Access rights', link: '/reference/access' },
-      { text: 'Shutdown time limits', link: '/reference/shutdown-limits' },
       { text: 'Metrics and problems', link: '/reference/metrics' },
       { text: 'Compatibility', link: '/reference/compatibility' },
       { text: 'Value conversions', link: '/reference/conversions' },

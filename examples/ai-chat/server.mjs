@@ -76,5 +76,5 @@ new WebSocketServer({ server, maxPayload: 4096 }).on('connection', (socket, { ur
 })
 server.listen(process.argv[2] ?? 3000, '127.0.0.1', () => console.log(`http://127.0.0.1:${server.address().port}`))
 
-const stop = () => Promise.all([server.close(), node.leave()]).then(() => process.exit())
+const stop = () => node.leave({ servers: [server] }).then(() => process.exit())
 process.once('SIGINT', stop).once('SIGTERM', stop)

@@ -14,11 +14,7 @@ async function send({ data }) {
   await setTimeout(200) // Simulates work.
   console.log(`${name} sent an email to ${data.to}`)
 }
-const worker = new Worker('emails', send, { connection: node }, createTsunagiBackend)
+new Worker('emails', send, { connection: node }, createTsunagiBackend)
 
-for (const signal of ['SIGINT', 'SIGTERM']) {
-  process.once(signal, async () => {
-    await worker.close()
-    await node.leave()
-  })
-}
+// `leave` closes the worker, and waits for its running job.
+for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => node.leave())

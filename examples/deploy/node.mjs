@@ -1,6 +1,5 @@
 // A visit counter that keeps its count through a deploy. The manifests in this directory run it; see docs/operate/deployment.md.
 import { createServer } from 'node:http'
-import { setTimeout } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 
 // statefulset.yaml sets both variables. Without them, nodes name themselves, and the store picks its voters.
@@ -37,14 +36,7 @@ const server = createServer(async (request, response) => {
 }).listen(8080)
 
 async function shutDown() {
-  // Requests in flight still need the store, so drain HTTP first.
-  const closed = new Promise((resolve) => server.close(resolve))
-  server.prependListener('request', (_, response) => response.setHeader('Connection', 'close'))
-  setInterval(() => server.closeIdleConnections(), 100).unref()
-  await Promise.race([closed, setTimeout(5000, null, { ref: false })])
-  server.closeAllConnections()
-
-  await node.leave()
+  await node.leave({ servers: [server] })
   // Otherwise, a pm2 or `node:cluster` worker would keep running.
   process.exit()
 }

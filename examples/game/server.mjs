@@ -23,7 +23,7 @@ new WebSocketServer({ server, maxPayload: 1024 }).on('connection', (socket, requ
 server.listen(port, '127.0.0.1', () => console.log(`http://127.0.0.1:${port} is served by process ${process.pid}`))
 
 // `leave` hands this process's rooms over to the other processes.
-const stop = () => Promise.all([server.close(), node.leave()]).then(() => process.exit())
+const stop = () => node.leave({ servers: [server] }).then(() => process.exit())
 process.once('SIGINT', stop).once('SIGTERM', stop)
 
 // Do not outlive start.mjs, which may have exited while the node was starting.

@@ -10,7 +10,6 @@ import { TsunagiSessionStore } from 'tsunagi/express-session'
 import { createRunCoordinator } from 'tsunagi/node-cron'
 import { TsunagiRateLimitStore } from 'tsunagi/rate-limit'
 import { createAdapter } from 'tsunagi/socket.io'
-import { drain } from './drain.ts'
 
 declare module 'express-session' {
   interface SessionData {
@@ -84,11 +83,7 @@ app.get('/', async (request, response) => {
 http.listen(port, () => console.log(`http://localhost:${port} is served by process ${process.pid}`))
 
 async function stop(): Promise<void> {
-  // Requests in flight still need the stores, so the node leaves last.
-  const drained = drain(http)
-  io.engine.close() // Socket.IO clients reconnect to another process
-  await drained
-  await node.leave()
+  await node.leave({ servers: [http] })
   process.exit() // node-cron would keep the process alive
 }
 process.once('SIGINT', stop)

@@ -1,3 +1,4 @@
+import { shutdownOf, withNode } from '../base/node-argument.ts'
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import { StoreError, type StoreOptions } from '../store/index.ts'
@@ -10,11 +11,13 @@ checkPackage('node-cron', 'tsunagi/node-cron')
 export interface TsunagiRunCoordinator {
   /** @param lease how long other nodes are locked out of this run, in milliseconds */
   shouldRun(run: string, lease: number): Promise<boolean>
+  /** Called when a run that `shouldRun` has allowed has ended. */
+  onComplete(run: string): void
 }
 
 /**
  * Runs each `distributed` node-cron task on one node of the cluster. If the store has no loader or no majority,
- * node-cron logs the error and skips the run.
+ * node-cron logs the error and skips the run. `node.leave()` leaves new runs to the other nodes, and waits for running ones.
  *
  * @param node returned by `startNode`, with or without `await`
  * @param options the `node.store` options; `name` is `node-cron` by default
@@ -27,16 +30,49 @@ export function createRunCoordinator(
   options: StoreOptions = {},
 ): TsunagiRunCoordinator {
   const opened = openStore(node, { name: 'node-cron', ...options })
+  /** The runs that this node is claiming or running. */
+  const runs: string[] = []
+  let isLeaving = false
+
+  void withNode(node, (started) => {
+    const shutdown = shutdownOf(started)
+    shutdown.add({
+      has: (kind) => kind === 'job' && runs.length > 0,
+      advance(phase) {
+        isLeaving = true
+        // No other node repeats a run, so it does not keep the node open beyond the deadline.
+        if (phase === 'close' && runs.length > 0) shutdown.cutShort('cron jobs were still running', runs)
+      },
+    })
+  })
+
+  async function claim(run: string, lease: number): Promise<boolean> {
+    const { node, store } = await opened()
+    try {
+      const ttl = milliseconds(lease, 'distributedLease')
+      await store.put(storeKey(run), node.name, { expected: 'absent', ttl })
+      return true
+    } catch (error) {
+      if (error instanceof StoreError && error.code === 'ERR_VERSION') return false
+      throw error
+    }
+  }
+
+  function onComplete(run: string): void {
+    if (runs.includes(run)) runs.splice(runs.indexOf(run), 1)
+  }
+
   return {
+    onComplete,
     async shouldRun(run, lease) {
-      const { node, store } = await opened()
+      if (isLeaving) return false
+      runs.push(run)
+      let isClaimed = false
       try {
-        const ttl = milliseconds(lease, 'distributedLease')
-        await store.put(storeKey(run), node.name, { expected: 'absent', ttl })
-        return true
-      } catch (error) {
-        if (error instanceof StoreError && error.code === 'ERR_VERSION') return false
-        throw error
+        isClaimed = await claim(run, lease)
+        return isClaimed
+      } finally {
+        if (!isClaimed) onComplete(run)
       }
     },
   }

@@ -7,11 +7,12 @@ import type {
   Session,
 } from 'socket.io-adapter'
 import { bindContext } from '../base/async-context.ts'
-import { checkNode } from '../base/node-argument.ts'
+import { checkNode, withNode } from '../base/node-argument.ts'
 import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
+import { disconnectAtLeave } from './socket-io/leave.ts'
 import {
   type AdapterMessage,
   ClusterAdapterWithHeartbeat,
@@ -83,6 +84,8 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   readonly #base = this as unknown as BaseAdapter
   readonly #participant: Participant
   readonly #stopWatchingRole: (() => void) | undefined
+  /** The main namespace's adapter acts for the whole server. */
+  readonly #stopWatchingNode: Promise<() => void> | undefined
   #isInitialized = false
 
   /** @throws OptionError */
@@ -110,6 +113,10 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       this.on('join-room', (room, id) => recovery.histories.roomChanged(id, room, true))
       this.on('leave-room', (room, id) => recovery.histories.roomChanged(id, room, false))
       if (namespace.name === '/') standbys.set(namespace.server, new Standbys(setup, this.#participant))
+    }
+    if (namespace.name === '/') {
+      const isCurrent = (): boolean => namespace.adapter === (this as unknown)
+      this.#stopWatchingNode = withNode(node, (started) => disconnectAtLeave(namespace.server, started, isCurrent))
     }
     if (isServer(namespace)) this.#participant.role = 'server'
     else this.#stopWatchingRole = onBecomingServer(namespace, () => this.#becomeServer())
@@ -206,6 +213,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     this.#participant.close()
     this.#standbys?.closed(this.#participant)
     this.#stopWatchingRole?.()
+    this.#stopWatchingNode?.then((stop) => stop()).catch(() => {})
   }
 
   /** Saves a copy of the session, with which the client can resume once, on any server. */

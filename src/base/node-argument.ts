@@ -13,6 +13,11 @@ interface AnyNode {
 /** Failures that have already been logged. Several components can be waiting for the same node. */
 const logged = new WeakSet<object>()
 
+/** Lets an adapter take part in `node.leave()`: see `node/shutdown.ts`. */
+export function shutdownOf<Shutdown>(node: { readonly serviceHost: { readonly shutdown: Shutdown } }): Shutdown {
+  return node.serviceHost.shutdown
+}
+
 /** @throws OptionError if it is neither a node nor a promise */
 export function checkNode(given: unknown): void {
   if (!isPromiseLike(given)) requireNode(given)

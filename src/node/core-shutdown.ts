@@ -5,7 +5,8 @@ import { methodsOf } from '../calls/provider/served-calls.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
 import type { PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
-import { Shutdown, type ShutdownParticipant, WITHDRAW_MS } from './shutdown.ts'
+import { Shutdown, type ShutdownParticipant } from './shutdown.ts'
+import { WITHDRAW_MS } from './shutdown-phases.ts'
 
 /** How often a leaving node looks for unresponsive peers. */
 const SILENT_PEERS_CHECK_MS = 1500
@@ -39,7 +40,8 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
     if (core.busy || calls.hasTransfers || unfinished.some((call) => call.delaysLeave)) shutdown.cutShort(what, names)
     return calls.cancelRunning()
   }
-  shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))
+  const onCutShort = (): boolean => shutdown.cutShort('canceled calls did not stop in time', calls.running)
+  shutdown.during('handover', cancelCalls, { onCutShort })
 
   const onKill = (): boolean => shutdown.cutShort('GenServers were killed')
   shutdown.during('servers', () => core.processes.stopServers(shutdown.serversMs, onKill))
@@ -76,7 +78,8 @@ function earlierCalls({ served }: CallChannel): ShutdownParticipant {
     served.some((call) => call.delaysLeave && call.scopeState !== 'streaming' && earlier?.has(call) === true)
   return {
     has: (kind) => kind === 'earlier-call' && isRunning(),
-    advance() {
+    advance(phase) {
+      if (phase === 'intake') return
       earlier ??= new WeakSet(served.list())
       haveEnded = !isRunning()
     },

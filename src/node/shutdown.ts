@@ -1,104 +1,37 @@
-// The sequence behind `node.leave()`. This file owns the phases, their order and their time limits. The participants
-// only act on the current phase and say what they have not finished. `docs/guarantees/shutdown.md` has the timeline.
+// The sequence behind `node.leave()`. This file moves through the phases of `shutdown-phases.ts`. The participants only
+// act on the current phase and say what they have not finished.
 import type { Clock, Timer } from '../base/clock.ts'
+import { TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import { deferred } from '../base/wait.ts'
 import type { RemainingWork } from '../erlang/peers/connector.ts'
+import {
+  CLEANUP_MS,
+  DEFAULT_DEADLINE_MS,
+  PHASES,
+  type ShutdownPhase,
+  TERMINATE_MS,
+  type WorkKind,
+  waitsOf,
+} from './shutdown-phases.ts'
 
-/** A node passes through every phase, in this order. A phase with nothing to wait for takes no time. */
-const PHASES = [
-  // `leave()` has not been called.
-  'running',
-  // The node is unready, but otherwise works as usual while jobs under locks and actors' background work finish.
-  'grace',
-  // The deadline starts. Broadcasts that were waiting for discovery are sent.
-  'flush',
-  // The node tells its peers, frees its name, groups and port, and closes its actors' sockets. From now on, it
-  // dials the new nodes that its peers report, because they cannot dial it. Withdrawing stops only new work:
-  // `docs/guarantees/shutdown.md` lists what running work can use, and until when.
-  'withdraw',
-  // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
-  'drain',
-  // Singletons and lock holders (see `abortsLocks`) are told to stop, and clean up. The last host also stays for other
-  // leaving nodes.
-  'release',
-  // The last host stops the actors that have started since the drain began.
-  'stop',
-  // The node waits for its stores' copies, and for calls that still have time.
-  'handover',
-  // The remaining calls are canceled. Their cleanup can use stores and other nodes, but not this node's actors.
-  'cancel',
-  // The node's own work is over. A member stays while other leaving nodes need its vote.
-  'quorum',
-  // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
-  'services',
-  // GenServers and supervisors terminate. They can still use each other, the stores and other nodes.
-  'servers',
-  // Services move, stores confirm their last writes, and connections close.
-  'close',
-  'closed',
-] as const
-
-export type ShutdownPhase = (typeof PHASES)[number]
-
-/** The default `deadline`: 5 s less than Kubernetes' termination grace period. */
-export const DEFAULT_DEADLINE_MS = 25_000
-/** How long calls are awaited by default. With a `deadline`, they get all of it. */
+/** How long HTTP requests, and then calls, are awaited by default. With a `deadline`, calls get all of it. */
 const DEFAULT_CALLS_MS = 5000
 /** A module's queue gets this long to drain, because the other providers may have no room for it. */
 const QUEUED_CALLS_MS = 1000
-/** The drain leaves a quarter of the deadline, up to this much, for the `release` and `stop` phases. */
-const MAX_STOP_RESERVE_MS = 5000
-/** How long peers have to confirm the withdrawal. */
-export const WITHDRAW_MS = 1000
-/** How long service handlers are awaited: once while services take new calls, and once more without. */
-const HANDLERS_MS = 1000
-/** Cleanup and closing get this long even if the deadline has passed, so `leave()` can exceed it by their sum. */
-const CLEANUP_MS = 1000
+/** Closing gets this long even if the deadline has passed. */
 const MIN_CLOSE_MS = 1000
 /** The end of the `close` phase, which is kept for closing files and connections. */
 const DISCONNECT_MS = 250
-/** The most time for code under a lock to stop, and for GenServers to terminate. */
-const TERMINATE_MS = 5000
-/** How long code may take to stop once its signal has aborted. */
-const ABORTED_CODE_MS = { lock: TERMINATE_MS, background: CLEANUP_MS }
 const POLL_MS = 20
-/** How many names the warning gives for each kind of loss. */
+/** How many names a message gives for each kind of loss. */
 const MAX_NAMES = 5
 
-/** What a participant can be busy with. {@link waitsOf} says in which phases the node waits for each kind. */
-export type WorkKind =
-  /** Locks and actors' background work within their `gracePeriod`, and the accepted turns that may start such work. */
-  | 'background'
-  /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
-  | 'step'
-  /** Incoming calls that are running or cleaning up, busy GenServers and `global` transactions. */
-  | 'call'
-  /** The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these. */
-  | 'accepted-call'
-  /** Incoming calls from before `leave()`, other than streams. They may still request a lock with a `gracePeriod`. */
-  | 'earlier-call'
-  /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
-  | 'transfer'
-  /** Bytes that are queued for a peer. */
-  | 'output'
-  /** Messages and close events of this node's sockets, for which a host may still exist. */
-  | 'socket'
-  /** Actors that are finishing their turns and `onStop`, the release of their lock, and late work with a `gracePeriod`. */
-  | 'actor'
-  /** Code whose signal has aborted: see {@link Shutdown.awaitCleanup}. */
-  | 'cleanup'
-  /** A service's running handlers. */
-  | 'handler'
-  /** Data that a staying node, or a database, has not confirmed. */
-  | 'copy'
-  /** Data for which another process of this application may be about to open the store. */
-  | 'successor'
-  /** No staying node hosts one of this node's actor classes. Awaited only while a leaving peer announces `calls`. */
-  | 'last-host'
-  /** A store's staying members are no majority. Awaited only while a leaving peer announces `calls` or `writes`. */
-  | 'vote'
+/** The kinds of work that may call actors. */
+export const CALLING_WORK: readonly WorkKind[] = ['call', 'transfer', 'socket', 'job', 'cleanup', 'handler']
+
+const isForPeers = (kind: WorkKind): boolean => kind === 'last-host' || kind === 'vote'
 
 /** A part of the node that has something to finish. Its methods must not throw. */
 export interface ShutdownParticipant {
@@ -108,6 +41,19 @@ export interface ShutdownParticipant {
   advance?(phase: ShutdownPhase): void
   /** Whether the participant has unfinished work of a kind. It has no side effects. */
   has(kind: WorkKind): boolean
+  /**
+   * Names the running code that another node would start again, or run alongside, if this one closed: the holders of locks,
+   * singletons, queue jobs, tasks and service handlers. `leave()` never closes the node while there is any.
+   */
+  holders?(): string[]
+}
+
+/** Options of {@link Shutdown.during}. */
+interface OperationOptions extends Pick<ShutdownParticipant, 'holders'> {
+  /** What the operation counts as until it settles. Default `step`, which only its own phase waits for. */
+  readonly kind?: WorkKind
+  /** Called if it has not settled when the node closes. */
+  onCutShort?(): void
 }
 
 /** What a {@link Shutdown} needs from its node, or from a simulation. */
@@ -120,88 +66,31 @@ export interface ShutdownEnvironment {
   peerWork(): readonly RemainingWork[]
 }
 
-/** The kinds of work that a phase waits for, each with the time at which it gives up. */
-type Waits = Partial<Record<WorkKind, number>>
-
-/**
- * All time limits before the `close` phase. Times are in milliseconds since the grace period ended. Giving up on work
- * does not stop it: calls run until the `cancel` phase, and everything else until the node closes.
- *
- * @param start when the phase started
- */
-function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd: number): Waits {
-  const reserve = Math.min(MAX_STOP_RESERVE_MS, deadline / 4)
-  const [drainEnd, releaseEnd] = [deadline - reserve, deadline - reserve / 2]
-  // A peer may never finish, so even an infinite deadline does not wait for it forever.
-  const forPeer = (end: number): number => (Number.isFinite(end) ? end : DEFAULT_DEADLINE_MS)
-  const cleanupEnd = Math.min(start, deadline) + CLEANUP_MS
-  const handlersEnd = start + Math.min(HANDLERS_MS, (deadline - start) / 2)
-  const drainedCallsEnd = Math.min(callsEnd, drainEnd)
-
-  switch (phase) {
-    case 'grace':
-      // Each actor class and each lock has its own `gracePeriod`, after which its work no longer counts.
-      return { background: Number.POSITIVE_INFINITY }
-    case 'flush':
-      return { step: Math.max(POLL_MS, drainedCallsEnd) }
-    case 'withdraw':
-      return { step: start + Math.min(WITHDRAW_MS, (deadline - start) / 4) }
-    case 'drain':
-      return {
-        step: drainEnd,
-        call: drainedCallsEnd,
-        transfer: drainedCallsEnd,
-        handler: handlersEnd,
-        actor: drainEnd,
-        // Longer than for calls, because these events may have to outlast the failover from a frozen node.
-        socket: forPeer(drainEnd),
-      }
-    case 'release':
-      return { cleanup: releaseEnd, 'last-host': forPeer(releaseEnd) }
-    case 'stop':
-      return { actor: deadline }
-    case 'handover':
-      return {
-        call: callsEnd,
-        transfer: callsEnd,
-        output: callsEnd,
-        cleanup: deadline,
-        copy: deadline,
-        successor: Math.min(callsEnd, DEFAULT_DEADLINE_MS),
-      }
-    case 'cancel':
-      return { step: cleanupEnd, cleanup: cleanupEnd }
-    case 'quorum':
-      // This covers the `cancel` phase of a peer with the same deadline.
-      return { vote: forPeer(deadline + CLEANUP_MS) }
-    case 'services':
-      return { handler: handlersEnd, step: handlersEnd, cleanup: deadline }
-    case 'servers':
-      return { step: deadline }
-    default:
-      return {}
-  }
-}
-
 /** Takes a node through the phases of `leave()`, and reports what it has cut short. */
 export class Shutdown {
   readonly #environment: ShutdownEnvironment
   readonly #participants = new Set<ShutdownParticipant>()
   /** The names of what was cut short, by what happened to it. */
   readonly #losses = new Map<string, Set<string>>()
-  /** What the warning says after its list of losses. */
-  readonly #advice = new Set<string>()
   readonly #expired = deferred()
+  readonly #outcome = deferred()
   #phase: ShutdownPhase = 'running'
   #deadlineMs = DEFAULT_DEADLINE_MS
   #callsMs = DEFAULT_CALLS_MS
+  /** How long the `intake` phase has taken. The time for calls starts after it. */
+  #intakeMs = 0
+  /** What is left of the longest `gracePeriod`. */
+  #unusedGraceMs = 0
+  /** What the last poll was waiting for. */
+  #awaited: readonly WorkKind[] = []
+  /** Defined once only holders have kept the node open. Both times are counted like the deadline. */
+  #heldBack: { readonly failsAt: number; endsAt: number } | undefined
   // These times are on the node's clock.
-  /** When the deadline started. */
+  /** When the deadline started. It moves forward while the deadline is paused. */
   #startedAt = 0
-  /** The latest time at which it may start: the end of the longest `gracePeriod`. */
-  #graceEndsAt = 0
   #phaseStartedAt = 0
   #polledAt = 0
+  #hasFailed = false
   #timer: Timer | undefined
   #close = (): void => {}
 
@@ -219,34 +108,37 @@ export class Shutdown {
     return () => this.#participants.delete(participant)
   }
 
-  /** Registers an operation that starts with a phase. If it has not settled when the node closes, `onCutShort` is called. */
-  during(phase: ShutdownPhase, run: () => Promise<unknown>, onCutShort?: () => void): () => void {
+  /** Registers an operation that starts with a phase, or as soon as possible if that phase has already started. */
+  during(phase: ShutdownPhase, run: () => Promise<unknown>, options: OperationOptions = {}): () => void {
+    const { kind = 'step', holders, onCutShort } = options
     let state: 'due' | 'running' | 'settled' = 'due'
     const settle = (): void => {
       state = 'settled'
       this.poll()
     }
     return this.add({
-      has: (kind) => kind === 'step' && state === 'running' && this.#phase === phase,
+      has: (asked) => asked === kind && state === 'running' && (kind !== 'step' || this.#phase === phase),
+      holders: () => (state === 'running' && holders?.()) || [],
       advance: (current) => {
         if (current === 'close' && state === 'running') onCutShort?.()
-        if (current !== phase || state !== 'due') return
+        const isDue = current === 'close' ? phase === 'close' : this.hasReached(phase)
+        if (!isDue || state !== 'due') return
         state = 'running'
         run().then(settle, settle)
       },
     })
   }
 
-  /** Makes a leaving node wait for code whose signal has just aborted, and report it if it never stops. */
-  awaitCleanup(code: keyof typeof ABORTED_CODE_MS, name: string, stopped: Promise<unknown>, advice?: string): void {
+  /** Makes a leaving node wait a second for something that should end soon, and report it if it never does. */
+  awaitBriefly(kind: WorkKind, ended: Promise<unknown>, onCutShort?: () => void): void {
     if (!this.#isWaiting) return
     const { clock } = this.#environment
-    const endsAt = clock.now() + ABORTED_CODE_MS[code]
+    const endsAt = clock.now() + CLEANUP_MS
     const remove = this.add({
-      has: (kind) => kind === 'cleanup' && clock.now() < endsAt,
-      advance: (phase) => phase === 'close' && this.cutShort('aborted code did not stop in time', [name], advice),
+      has: (asked) => asked === kind && clock.now() < endsAt,
+      advance: (phase) => phase === 'close' && onCutShort?.(),
     })
-    stopped.then(remove, remove)
+    ended.then(remove, remove)
   }
 
   /** Whether a phase has started. It may be over. */
@@ -272,25 +164,37 @@ export class Shutdown {
 
   /**
    * Whether running work may be waiting for a broadcast. Subscriptions stop once none is, because they also start work.
-   * That work may call this node's modules, so it gets the other half of the deadline, before the `cancel` phase.
+   * That work may call this node's modules, so it gets the other half of the deadline, before calls are canceled.
    */
   get expectsBroadcasts(): boolean {
     if (!this.hasReached('drain')) return true
-    const callsEnd = Math.min(this.#callsMs, this.#deadlineMs / 2) - POLL_MS
-    if (!this.hasReached('cancel') && this.#elapsedMs < callsEnd && this.has('accepted-call')) return true
-    const kinds = ['step', 'actor', 'socket', 'handler'] as const
-    return !this.hasReached('handover') && kinds.some((kind) => this.has(kind))
+    if (this.hasReached('handover')) return false
+    const callsEnd = Math.min(this.#callsEnd, (this.#intakeMs + this.#deadlineMs) / 2) - POLL_MS
+    if (this.#elapsedMs < callsEnd && this.has('accepted-call')) return true
+    return (['step', 'actor', 'socket', 'job', 'handler'] as const).some((kind) => this.has(kind))
   }
 
-  /** Whether it is time to abort lock holders. A call, turn or handler may be one, so they keep their locks while they have time. */
+  /** Whether it is time to abort lock holders. Any other work may be one, so it keeps its locks while it has time. */
   get abortsLocks(): boolean {
-    if (!this.hasReached('release') || this.has('handler')) return false
-    return this.hasReached('cancel') || !(this.has('actor') || (this.#elapsedMs < this.#callsMs && this.has('call')))
+    if (!this.hasReached('release')) return false
+    if (this.leftMs === 0) return true
+    if (this.has('actor') || this.has('job') || this.has('handler')) return false
+    return this.hasReached('handover') || this.#elapsedMs >= this.#callsEnd || !this.has('call')
+  }
+
+  /** Whether a job or an aborted holder is still running. It may need new locks, and this node's services. */
+  get hasEarlierWork(): boolean {
+    return this.has('job') || this.has('cleanup')
+  }
+
+  /** Whether only later locks keep the node open. A steady flow of those would never let it close. */
+  get refusesLocks(): boolean {
+    return this.#heldBack !== undefined && !this.hasEarlierWork
   }
 
   /** Whether it is time to pass calls in a `concurrency` queue to other providers. */
   get movesQueuedCalls(): boolean {
-    return this.hasReached('drain') && this.#elapsedMs >= QUEUED_CALLS_MS
+    return this.hasReached('drain') && this.#elapsedMs >= this.#intakeMs + QUEUED_CALLS_MS
   }
 
   /** The milliseconds until the deadline. */
@@ -322,34 +226,36 @@ export class Shutdown {
    * Adds a loss to the one warning that `leave()` logs. Returns false if the node is not leaving.
    *
    * @param what a clause, such as `calls were canceled`
-   * @param advice full sentences about the consequence and the remedy
    */
-  cutShort(what: string, names: Iterable<string> = [], advice?: string): boolean {
+  cutShort(what: string, names: Iterable<string> = []): boolean {
     if (this.#phase === 'running' || this.#phase === 'closed') return false
     const known = getOrAdd(this.#losses, what, () => new Set<string>())
     for (const name of names) known.add(name)
-    if (advice !== undefined) this.#advice.add(advice)
     return true
   }
 
   // For the node
 
-  /** Runs all phases. Call it once. @param close closes the node, and must settle soon after {@link expired} */
-  async run(deadlineMs: number | undefined, close: () => Promise<void>): Promise<void> {
-    const closed = deferred()
-    this.#deadlineMs = deadlineMs ?? DEFAULT_DEADLINE_MS
-    this.#callsMs = deadlineMs ?? DEFAULT_CALLS_MS
-    this.#close = () => closed.resolve(close())
-    this.#enter('grace')
-    this.#graceEndsAt = this.#startedAt + Math.max(...Array.from(this.#participants, (each) => each.graceMs?.() ?? 0))
-    this.poll()
-    try {
-      await closed.promise
-    } finally {
+  /**
+   * Runs all phases. Call it once.
+   *
+   * @param close closes the node, and must settle soon after {@link expired}
+   * @throws TsunagiError `ERR_TIMEOUT` if holders outlast the deadline. The node then closes when they have ended
+   */
+  run(deadlineMs: number | undefined, close: () => Promise<void>): Promise<void> {
+    const finish = (): void => {
       this.#timer?.cancel()
       this.#phase = 'closed'
       this.#warn()
     }
+    this.#deadlineMs = deadlineMs ?? DEFAULT_DEADLINE_MS
+    this.#callsMs = deadlineMs ?? DEFAULT_CALLS_MS
+    this.#close = () => void close().finally(finish).then(this.#outcome.resolve, this.#outcome.reject)
+
+    this.#startedAt = this.#polledAt = this.#environment.clock.now()
+    this.#enter('intake')
+    this.poll()
+    return this.#outcome.promise
   }
 
   /** Skips to the `close` phase, with no time left, because the application has called `close()` during `leave()`. */
@@ -362,14 +268,14 @@ export class Shutdown {
 
   /** Moves on as far as possible. A participant can call it when its work ends, but not from `advance`. */
   poll(): void {
+    if (this.#isWaiting) this.#pauseDeadline()
     while (this.#isWaiting) {
       for (const participant of [...this.#participants]) if (this.#isWaiting) participant.advance?.(this.#phase)
       // Participants run the application's code, which may have closed the node.
       if (!this.#isWaiting) return
 
-      const awaited = (Object.keys(this.#waits) as WorkKind[]).filter((kind) => this.#awaits(kind))
-      if (awaited.length > 0) {
-        this.#spendUnusedGrace(awaited)
+      this.#awaited = (Object.keys(this.#waits) as WorkKind[]).filter((kind) => this.#awaits(kind))
+      if (this.#awaited.length > 0 || (this.#phase === 'servers' && this.#holdBack())) {
         this.#environment.announce(this.#remainingWork)
         return this.#setTimer(POLL_MS, () => this.poll())
       }
@@ -379,22 +285,58 @@ export class Shutdown {
   }
 
   #enter(phase: ShutdownPhase): void {
-    if (!this.hasReached('flush')) this.#startedAt = this.#environment.clock.now()
     this.#phase = phase
-    this.#phaseStartedAt = this.#polledAt = this.#environment.clock.now()
+    this.#phaseStartedAt = this.#environment.clock.now()
+    if (phase !== 'grace') return
+    this.#intakeMs = this.#elapsedMs
+    this.#unusedGraceMs = Math.max(...Array.from(this.#participants, (each) => each.graceMs?.() ?? 0))
   }
 
   /**
-   * Pauses the deadline while the node waits only for its peers, for as long as it has not used its own grace period.
-   * Those peers may still be in theirs, and would otherwise lose the host or the quorum that they have without one.
+   * Takes the time since the last poll off the deadline's clock if it was part of the grace period. A node that waits only
+   * for its peers can use up the rest of that period. Those peers may still be in theirs, and would otherwise lose the host
+   * or the quorum that they have without one.
    */
-  #spendUnusedGrace(awaited: readonly WorkKind[]): void {
+  #pauseDeadline(): void {
     const now = this.#environment.clock.now()
-    const unusedMs = Math.max(0, this.#graceEndsAt - this.#startedAt)
-    if (awaited.every((kind) => kind === 'last-host' || kind === 'vote')) {
-      this.#startedAt += Math.min(unusedMs, now - this.#polledAt)
-    }
+    const waitedMs = now - this.#polledAt
     this.#polledAt = now
+
+    let pausedMs = 0
+    if (this.#awaited.includes('background')) pausedMs = waitedMs
+    else if (this.#awaited.length > 0 && this.#awaited.every(isForPeers))
+      pausedMs = Math.min(waitedMs, this.#unusedGraceMs)
+    this.#startedAt += pausedMs
+    this.#unusedGraceMs = Math.max(0, this.#unusedGraceMs - pausedMs)
+  }
+
+  /**
+   * Returns whether holders keep the node from closing, and makes `leave()` reject once their time is up. This comes after
+   * every other phase, because an application exits on that rejection.
+   */
+  #holdBack(): boolean {
+    const holders = [...this.#participants].flatMap((each) => each.holders?.() ?? [])
+    const now = this.#elapsedMs
+    if (holders.length === 0) {
+      // The last holder may have left an outcome to store, or an actor to stop.
+      return now < (this.#heldBack?.endsAt ?? 0) && (this.has('step') || this.has('job') || this.has('actor'))
+    }
+
+    // Later holders are told to stop only now, so they get their second even if the deadline has passed.
+    const abortedAt = this.hasEarlierWork ? 0 : now
+    this.#heldBack ??= { failsAt: Math.max(this.#deadlineMs, abortedAt) + CLEANUP_MS, endsAt: 0 }
+    this.#heldBack.endsAt = now + CLEANUP_MS
+    if (now >= this.#heldBack.failsAt && !this.#hasFailed) this.#fail(holders)
+    return true
+  }
+
+  #fail(holders: readonly string[]): void {
+    this.#hasFailed = true
+    this.#warn()
+    const problem = `leave() has reached its deadline, but code is still running for ${listNames(holders)}`
+    const advice =
+      'The node keeps that work, and closes when it ends. Exit the process to stop it, or raise the deadline'
+    this.#outcome.reject(new TsunagiError('ERR_TIMEOUT', `${problem}. ${advice}`))
   }
 
   #startClosing(): void {
@@ -418,21 +360,23 @@ export class Shutdown {
    * `writes` and announces `none`.
    */
   get #remainingWork(): RemainingWork {
-    const mayCallActors = (['call', 'transfer', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
-      this.#awaits(kind),
-    )
     if (!this.hasReached('drain')) return 'calls'
-    if (!this.hasReached('quorum')) return mayCallActors ? 'calls' : 'writes'
-    // Services still take calls, so their handlers can count only for a limited time.
-    return this.#phaseAgeMs < HANDLERS_MS && this.has('handler') ? 'writes' : 'none'
+    if (!this.hasReached('handover')) {
+      return this.#awaits('actor') || CALLING_WORK.some((kind) => this.#awaits(kind)) ? 'calls' : 'writes'
+    }
+    return this.#heldBack === undefined && this.#awaited.every(isForPeers) ? 'none' : 'writes'
   }
 
   get #isWaiting(): boolean {
-    return this.hasReached('grace') && !this.hasReached('close')
+    return this.hasReached('intake') && !this.hasReached('close')
   }
 
-  get #waits(): Waits {
-    return waitsOf(this.#phase, this.#phaseStartedAt - this.#startedAt, this.#deadlineMs, this.#callsMs)
+  get #waits(): ReturnType<typeof waitsOf> {
+    return waitsOf(this.#phase, this.#phaseStartedAt - this.#startedAt, this.#deadlineMs, this.#callsEnd)
+  }
+
+  get #callsEnd(): number {
+    return Math.min(this.#intakeMs + this.#callsMs, this.#deadlineMs)
   }
 
   get #elapsedMs(): number {
@@ -453,13 +397,16 @@ export class Shutdown {
   }
 
   #warn(): void {
-    const cutShort = Array.from(this.#losses, ([what, names]) => {
-      const more = names.size > MAX_NAMES ? ` and ${names.size - MAX_NAMES} more` : ''
-      return names.size === 0 ? what : `${what} (${[...names].slice(0, MAX_NAMES).join(', ')}${more})`
-    })
-    if (cutShort.length === 0) return
-
-    const advice = this.#advice.size === 0 ? '' : `. ${[...this.#advice].join(' ')}`
-    this.#environment.logger.warn({ cutShort }, `leave() cut work short: ${cutShort.join('; ')}${advice}`)
+    const cutShort = Array.from(this.#losses, ([what, names]) =>
+      names.size === 0 ? what : `${what} (${listNames([...names])})`,
+    )
+    this.#losses.clear()
+    if (cutShort.length > 0)
+      this.#environment.logger.warn({ cutShort }, `leave() cut work short: ${cutShort.join('; ')}`)
   }
+}
+
+function listNames(names: readonly string[]): string {
+  const more = names.length > MAX_NAMES ? ` and ${names.length - MAX_NAMES} more` : ''
+  return names.slice(0, MAX_NAMES).join(', ') + more
 }

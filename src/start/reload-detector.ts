@@ -27,7 +27,7 @@ export class ReloadDetector {
 
   constructor(name: string, cluster: string | undefined, internals: NodeInternals) {
     this.#internals = internals
-    this.#own = { name, cluster, provided: new Map(), isLeaving: () => internals.shutdown.hasReached('grace') }
+    this.#own = { name, cluster, provided: new Map(), isLeaving: () => internals.shutdown.hasReached('intake') }
     this.#nodes.add(this.#own)
     internals.closeFirst(() => void this.#nodes.delete(this.#own))
   }

@@ -25,10 +25,11 @@ const [setup, sseServer, sseClient, trpcServer, trpcClient, endStreams] = printe
 )
 const shutDown = printedIn('docs/operate/shutdown.md')
   .find((text) => text.includes('function shutDown'))!
-  .replace(/\/\/ Stop .* here\./, endStreams!)
+  .replace('await node.leave', `${endStreams}\n$&`)
 
 /** Goes in front of the page's request handler, as middleware would, and lets the test publish and count. */
 const MIDDLEWARE = `
+  import { setTimeout } from 'node:timers/promises'
   const [printedHandler] = server.listeners('request')
   const countSubscriptions = async () => (await pubsub.count('messages')).get(node.name)
   server.removeAllListeners('request').on('request', async (req, res) => {

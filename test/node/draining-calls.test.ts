@@ -92,7 +92,7 @@ async function failuresOf(rows: Record<string, () => Promise<unknown>>): Promise
 }
 
 function testTable(open: () => Promise<Engine> | Engine): void {
-  it.for(['drain', 'handover'] as const)(
+  it.for(['drain', 'stop'] as const)(
     'can use what the table promises in the %s phase',
     { timeout: 60_000 },
     async (phase) => {
@@ -167,7 +167,7 @@ describe('a call on a leaving node (mesh)', () => {
           cleaning.resolve()
           await vi.waitUntil(() => shutdown.hasReached('drain'), WAIT)
           await pause(200)
-          wasCanceled = shutdown.hasReached('cancel')
+          wasCanceled = shutdown.hasReached('handover')
         }
       },
     }

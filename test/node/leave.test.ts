@@ -322,14 +322,10 @@ describe('leave', () => {
     expect(cluster.lines('warn', 'leave()')).toEqual(['leave() cut work short: calls were canceled (chat.answer)'])
   })
 
-  it('resolves although a store, a lock holder and a GenServer hang, and says so once', async () => {
+  it('resolves although a store and a GenServer hang, and says so once', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
-    const work = slow()
-    a.store()
-      .lock('report', work.run)
-      .catch(() => {})
-    await work.running
+    await a.store().ready(ample)
     await a.start({ terminate: () => new Promise(() => {}) })
     const { engine } = storeInternals(a.store()).core
     const close = engine.close.bind(engine)
@@ -338,7 +334,9 @@ describe('leave', () => {
     await a.leave({ deadline: 100 })
 
     expect(cluster.lines('warn', 'leave()')).toEqual([
-      expect.stringMatching(/report.*stores did not close.*GenServers were killed/),
+      expect.stringMatching(
+        /GenServers were killed.*stores did not close|stores did not close.*GenServers were killed/,
+      ),
     ])
   })
 

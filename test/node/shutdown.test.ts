@@ -1,7 +1,8 @@
 import { describe, expect, it, vi } from 'vitest'
 import { yieldToEventLoop } from '../../src/base/timers.ts'
 import type { RemainingWork } from '../../src/erlang/peers/connector.ts'
-import { Shutdown, type ShutdownPhase, type WorkKind } from '../../src/node/shutdown.ts'
+import { Shutdown } from '../../src/node/shutdown.ts'
+import type { ShutdownPhase, WorkKind } from '../../src/node/shutdown-phases.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const never = (): Promise<void> => new Promise(() => {})
@@ -32,22 +33,44 @@ describe('the shutdown sequence', () => {
   })
 
   it.each([
-    ['call', { stop: 5000, cancel: 5000 }],
-    ['transfer', { stop: 5000, cancel: 5000 }],
-    ['handler', { stop: 1000, close: 2000 }],
+    ['request', { grace: 5000, close: 5020 }],
+    ['call', { stop: 5000, handover: 5000 }],
+    ['transfer', { stop: 5000, handover: 5000 }],
+    ['handler', { stop: 1020, close: 1020 }],
     ['socket', { stop: 20_000, close: 20_000 }],
     ['actor', { stop: 20_000, handover: 25_000 }],
-    ['copy', { handover: 20, cancel: 25_000 }],
-    ['successor', { cancel: 5000 }],
+    ['job', { release: 20_000, handover: 25_000, servers: 26_000 }],
+    ['cleanup', { release: 20, handover: 25_000, servers: 26_000 }],
+    ['copy', { handover: 20, services: 25_000 }],
+    ['successor', { services: 5000 }],
     ['last-host', { stop: 22_500 }],
-    ['vote', { quorum: 20, services: 26_000 }],
+    ['vote', { handover: 20, services: 26_000 }],
   ] as const)('gives up on work of the kind %s as documented', async (kind, starts) => {
     expect(await createNode([kind], 'calls').leave()).toMatchObject(starts)
   })
 
-  it.each([0, 300, 5000, undefined])('ends 2 s after a deadline of %s if everything hangs', async (deadline) => {
-    const { leave, shutdown } = createNode(['step', 'call', 'socket', 'actor', 'handler', 'copy', 'vote'], 'calls')
+  it('counts the time for calls from the end of the HTTP drain, and the deadline from its start', async () => {
+    expect(await createNode(['request', 'call', 'copy']).leave()).toMatchObject({ handover: 10_000, services: 25_000 })
+    expect(await createNode(['request', 'call']).leave(60_000)).toMatchObject({ grace: 30_000, handover: 60_000 })
+  })
+
+  it('does not count a grace period toward the deadline', async () => {
+    const { leave, shutdown } = createNode(['copy'])
+    shutdown.add({ has: (kind) => kind === 'background' && shutdown.isWithinGrace(40_000), graceMs: () => 40_000 })
+    expect(await leave()).toMatchObject({ withdraw: 40_000, services: 65_000 })
+  })
+
+  it.each([0, 300, 5000, undefined])('ends 2 s after a deadline of %s if everything else hangs', async (deadline) => {
+    const kinds = ['request', 'call', 'socket', 'actor', 'job', 'cleanup', 'handler', 'copy', 'vote'] as const
+    const { leave, shutdown } = createNode(kinds, 'calls')
+    for (const phase of ['grace', 'withdraw', 'drain', 'handover', 'services'] as const) shutdown.during(phase, never)
     expect(await leave(deadline, () => shutdown.expired)).toMatchObject({ closed: (deadline ?? 25_000) + 2000 })
+  })
+
+  it('gives GenServers 5 s even after the deadline', async () => {
+    const { leave, shutdown } = createNode(['copy'])
+    shutdown.during('servers', never)
+    expect(await leave(8000)).toMatchObject({ servers: 8000, close: 13_000 })
   })
 
   it('does not wait for peers forever without a deadline', async () => {
@@ -74,8 +97,9 @@ describe('the shutdown sequence', () => {
   })
 
   it.each([
-    ['call', 'cancel'],
-    ['actor', 'cancel'],
+    ['call', 'handover'],
+    ['actor', 'handover'],
+    ['job', 'handover'],
     ['copy', 'release'],
     ['transfer', 'release'],
   ] as const)(
@@ -99,8 +123,8 @@ describe('the shutdown sequence', () => {
 
   it('lists all losses in one warning', async () => {
     const { leave, shutdown, warn } = createNode([])
-    shutdown.during('flush', never, () => shutdown.cutShort('broadcasts were lost'))
-    shutdown.during('cancel', never, () => shutdown.cutShort('calls hung', 'abcdefg'))
+    shutdown.during('grace', never, { onCutShort: () => shutdown.cutShort('broadcasts were lost') })
+    shutdown.during('handover', never, { onCutShort: () => shutdown.cutShort('calls hung', 'abcdefg') })
 
     await leave(100)
 

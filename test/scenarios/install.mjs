@@ -46,25 +46,33 @@ function insertAt(program, marker, code) {
   return program.replace(line, () => line + code)
 }
 
-/** The manual's code for shutdown and for pm2's readiness. Requests add jobs, so the workload closes after the HTTP drain. */
-function documentedCode() {
-  const shutdown = firstBlock('operate/shutdown.md', 'Handle SIGTERM').replace(
-    'await node.leave()',
-    'await workload.close()\n$&',
-  )
-  return shutdown + firstBlock('operate/deployment.md', 'Deploy with pm2')
+const LEAVE_CALL = 'await node.leave({ servers: [server] })'
+const STOP_ADAPTERS = 'io.engine.close()\nawait delay(1000)\nawait cron.shutdown()\nawait worker.close()\n'
+
+/** Gives a program from the manual one of the two shutdown handlers. The `manual` one gets `code` after `marker`. */
+function withHandler(program, handler, marker, code) {
+  if (!program.includes(LEAVE_CALL)) throw new Error(`The manual's handler no longer has \`${LEAVE_CALL}\``)
+  if (handler === 'leave') return program
+  const steps = insertAt(readFileSync(join(here, 'manual-handler.mjs'), 'utf8'), marker, code)
+  return program.replace(LEAVE_CALL, () => steps)
 }
 
-/** The program in docs/operate/production.md, with the adapters that production-setup.mjs opens, and their pages' lines for stopping. */
-function productionProgram() {
+/** The manual's code for shutdown and for pm2's readiness. */
+function documentedCode(handler) {
+  const shutdown = firstBlock('operate/shutdown.md', 'Handle SIGTERM')
+  const readiness = firstBlock('operate/deployment.md', 'Deploy with pm2')
+  return withHandler(shutdown, handler, 'Close what', 'await workload.close()\n') + readiness
+}
+
+/** The program in docs/operate/production.md, with the adapters that production-setup.mjs opens. */
+function productionProgram(handler) {
   const setup = readFileSync(join(here, 'production-setup.mjs'), 'utf8')
-  const lines = ['socket.io.md', 'node-cron.md', 'bullmq.md'].map((page) => firstBlock(`adapters/${page}`, 'Shut down'))
   const program = insertAt(firstBlock('operate/production.md', 'Write the server'), 'Open stores', setup)
-  return insertAt(program, 'Stop Socket.IO', lines.join(''))
+  return withHandler(program, handler, 'Stop Socket.IO', STOP_ADAPTERS)
 }
 
 /** Installs a tarball or a built checkout, and returns the folder that contains the shop with that build. */
-export function install(path) {
+export function install(path, handler) {
   const work = mkdtempSync(join(cache, 'new-'))
   try {
     let packed = resolve(path)
@@ -72,7 +80,10 @@ export function install(path) {
       npm(packed, 'pack', '--ignore-scripts', '--pack-destination', work)
       packed = join(work, readdirSync(work)[0])
     }
-    const folder = join(cache, createHash('sha256').update(readFileSync(packed)).digest('hex').slice(0, 12))
+    const folder = join(
+      cache,
+      `${createHash('sha256').update(readFileSync(packed)).digest('hex').slice(0, 12)}-${handler}`,
+    )
     if (!existsSync(folder)) {
       writeFileSync(join(work, 'package.json'), '{ "private": true, "type": "module" }\n')
       npm(work, 'install', packed)
@@ -81,8 +92,8 @@ export function install(path) {
     for (const file of ['app.mjs', 'coordination.mjs', 'shop.mjs', 'values.mjs', 'workload.mjs'])
       copyFileSync(join(here, file), join(folder, file))
     cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
-    appendFileSync(join(folder, 'app.mjs'), documentedCode())
-    writeFileSync(join(folder, 'server.mjs'), productionProgram())
+    appendFileSync(join(folder, 'app.mjs'), documentedCode(handler))
+    writeFileSync(join(folder, 'server.mjs'), productionProgram(handler))
     return folder
   } finally {
     rmSync(work, { recursive: true, force: true })

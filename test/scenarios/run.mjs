@@ -38,6 +38,7 @@ Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
   --repeat N     runs of each scenario (default: 1)
   --at-once N    concurrent runs (default: 1)
   --shard I/N    only every Nth run, starting with the Ith
+  --handler NAME the SIGTERM handler: "leave" (default), or "manual", which drains HTTP and stops the adapters itself
 
 Scenarios:
   ${names.join('\n  ')}`)
@@ -46,7 +47,7 @@ Scenarios:
 
 function parseCommandLine() {
   const counts = ['sessions', 'jobs', 'repeat', 'at-once']
-  const options = Object.fromEntries([...counts, 'shard'].map((option) => [option, { type: 'string' }]))
+  const options = Object.fromEntries([...counts, 'shard', 'handler'].map((option) => [option, { type: 'string' }]))
   const { positionals, values } = parseArgs({ allowPositionals: true, options })
 
   const [path, ...patterns] = positionals
@@ -63,6 +64,9 @@ function parseCommandLine() {
   if (!(index >= 1 && index <= count)) throw new Error('--shard must look like 1/3')
   const isInShard = (_run, position) => position % count === index - 1
 
+  const { handler = 'leave' } = values
+  if (!['leave', 'manual'].includes(handler)) throw new Error('--handler must be leave or manual')
+
   const selected = (patterns.length > 0 ? patterns : ['*']).flatMap((pattern) => {
     if (pattern === 'failures') return Object.keys(failures)
     const expression = new RegExp(`^${pattern.replace(/[^\w*]/g, '\\$&').replaceAll('*', '.*')}$`)
@@ -72,6 +76,7 @@ function parseCommandLine() {
   })
   return {
     path,
+    handler,
     selected: [...new Set(selected)],
     sizeOf(name) {
       const fallback = name in cells ? CELL_SIZE : FULL_SIZE
@@ -89,11 +94,11 @@ try {
 } catch (error) {
   exitWithUsage(error.message)
 }
-const { path, selected, sizeOf, repeat, atOnce } = commandLine
+const { path, handler, selected, sizeOf, repeat, atOnce } = commandLine
 
 const isCut = (name) => name.startsWith('cut-link/')
 installDependencies()
-const build = install(path)
+const build = install(path, handler)
 
 /** Returns what a scenario needs and this machine lacks, if anything. */
 function missingFor(name) {

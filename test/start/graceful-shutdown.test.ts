@@ -8,7 +8,6 @@ import session from 'express-session'
 import { Server } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { drain } from '../../examples/shop/drain.ts'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import { createAdapter } from '../../src/adapters/socket.io.ts'
 import { deferred } from '../../src/base/wait.ts'
@@ -37,13 +36,7 @@ async function startShop(cluster: Cluster, name: string) {
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => io.close())
 
-  // The documented sequence.
-  const shutDown = async (timeout = NEVER_MS): Promise<void> => {
-    const drained = drain(server, timeout)
-    io.engine.close()
-    await drained
-    await node.leave()
-  }
+  const shutDown = (deadline = NEVER_MS): Promise<void> => node.leave({ servers: [server], deadline })
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
   return { node, store, sessions, url, arrived: arrived.promise, gate, shutDown }
 }
@@ -114,7 +107,7 @@ describe('draining the HTTP server before the node leaves', () => {
     const stuck = keepAliveClient()(`${shop.url}/slow`).catch((error: unknown) => error)
     await shop.arrived
 
-    await shop.shutDown(10)
+    await shop.shutDown(100)
     expect(await stuck).toMatchObject({ code: 'ECONNRESET' })
     expect(shop.store.closed).toBe(true)
   })

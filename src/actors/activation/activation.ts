@@ -80,6 +80,10 @@ export class Activation extends TurnRunner<ActivationHost> {
     return this.isRunning && this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
   }
 
+  get runsBackgroundTask(): boolean {
+    return this.isRunning && this.usedTasks?.isRunningInBackground === true
+  }
+
   get hasBackgroundWork(): boolean {
     return (this.lifetime?.backgroundWork.size ?? 0) > 0
   }

@@ -1,4 +1,5 @@
-import type { Shutdown, ShutdownParticipant, ShutdownPhase, WorkKind } from '../../node/shutdown.ts'
+import { CALLING_WORK, type Shutdown, type ShutdownParticipant } from '../../node/shutdown.ts'
+import type { ShutdownPhase, WorkKind } from '../../node/shutdown-phases.ts'
 import type { Activation } from '../activation/activation.ts'
 import type { BackgroundWork } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
@@ -31,7 +32,7 @@ interface Host {
 
 /** What a leaving host needs from its node. */
 export interface DepartureEnvironment {
-  readonly shutdown: Pick<Shutdown, 'awaitCleanup' | 'cutShort' | 'expectsCalls' | 'has' | 'hasReached'>
+  readonly shutdown: Pick<Shutdown, 'awaitBriefly' | 'cutShort' | 'expectsCalls' | 'has' | 'hasReached'>
   /** Whether a peer has not announced that it is leaving. */
   isStaying(peer: string): boolean
   /** See `Situation.hasSuccessor`. */
@@ -63,6 +64,8 @@ export class Departure implements ShutdownParticipant {
   readonly #undecided = new WeakSet<Activation>()
   /** The actors that a sweep has told to stop, and that have not stopped yet. */
   readonly #stopping = new Set<Activation>()
+  /** Those among them that are only told to stop once their background tasks have ended. */
+  readonly #finishingTasks = new Set<Activation>()
   /** The sweep or lock release in progress. Each takes several turns of the event loop, and they never overlap. */
   #operation: Promise<void> | undefined
   /** When the last sweep of this phase started. */
@@ -116,7 +119,18 @@ export class Departure implements ShutdownParticipant {
     const live = this.#host.find(address)
     const activity = live?.activity ?? 'idle'
     const hasSuccessor = this.#environment.hasSuccessor(type.name)
-    const verdict = decide({ phase, event, activity, hasSuccessor, isNested, endangersHooks })
+    const runsTask = live?.runsBackgroundTask === true
+    // A task that keeps scheduling its next run would otherwise never let its actor move.
+    const isChain = runsTask && this.isPastGrace && !this.#runsEarlierTask(address)
+    const verdict = decide({
+      phase,
+      event,
+      activity,
+      runsTask,
+      hasSuccessor,
+      isNested: isNested && !isChain,
+      endangersHooks,
+    })
     if (verdict === 'run' || !hasSuccessor) return verdict
 
     if (verdict === 'move') live?.stop()
@@ -134,7 +148,8 @@ export class Departure implements ShutdownParticipant {
     // A straggler may be waiting for this call. If it called a module that then called an actor, the call is not marked
     // as coming from a turn, so every call is treated as nested while a straggler runs. Calls to the stragglers' own
     // methods are the exception: they are far more likely to be new requests, which would also delay the shutdown.
-    const isNested = this.#stragglingMethods.size > 0 && !this.#stragglingMethods.has(`${type.name}.${method}`)
+    const hasStragglers = this.#stragglingMethods.size > 0 || this.#finishingTasks.size > 0
+    const isNested = hasStragglers && !this.#stragglingMethods.has(`${type.name}.${method}`)
     return this.route('call', type, address, isNested, this.#hooks.has(type) && !this.#isFinishingWork(caller))
   }
 
@@ -142,7 +157,14 @@ export class Departure implements ShutdownParticipant {
   #isFinishingWork(node: string): boolean {
     const { isStaying, shutdown } = this.#environment
     if (node !== this.#host.environment.node.name) return !isStaying(node)
-    return (['call', 'transfer', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
+    return CALLING_WORK.some((kind) => shutdown.has(kind))
+  }
+
+  #runsEarlierTask(address: string): boolean {
+    return [...this.#host.backgroundWork].some(
+      ({ isTask, owner, requestedIn }) =>
+        isTask && owner.address === address && ['serving', 'grace'].includes(requestedIn),
+    )
   }
 
   /** Called before a turn joins a mailbox. */
@@ -153,6 +175,7 @@ export class Departure implements ShutdownParticipant {
 
   removed(activation: Activation): void {
     this.#stopping.delete(activation)
+    this.#finishingTasks.delete(activation)
   }
 
   /** Adds a loss to the warning of `leave()`. Returns false if the node is not leaving. */
@@ -162,7 +185,8 @@ export class Departure implements ShutdownParticipant {
 
   /** Lets aborted background work run its `finally` blocks, if the node is leaving. */
   awaitCleanup(address: string, stopped: Promise<void>): void {
-    this.#environment.shutdown.awaitCleanup('background', address, stopped)
+    const onCutShort = (): boolean => this.cutShort('aborted code did not stop in time', address)
+    this.#environment.shutdown.awaitBriefly('cleanup', stopped, onCutShort)
   }
 
   #moveUnlessWorking(activation: Activation): void {
@@ -183,6 +207,7 @@ export class Departure implements ShutdownParticipant {
   has(kind: WorkKind): boolean {
     if (kind === 'background') return this.#grace?.isOver === false
     if (kind === 'last-host') return this.#isLastHost
+    if (kind === 'job') return this.holders().length > 0
     if (kind !== 'actor') return false
     if (this.#phase === 'stopping' || this.#operation !== undefined || this.#stopping.size > 0) return true
 
@@ -191,11 +216,17 @@ export class Departure implements ShutdownParticipant {
     return isLate && [...this.#host.backgroundWork].some(({ owner }) => owner.type.gracePeriod > 0)
   }
 
+  /** The next host would run these actors' tasks again. An actor with a task is not at rest, so a sweep has found it. */
+  holders(): string[] {
+    return [...this.#stopping].flatMap(({ address, runningTasks }) => (runningTasks > 0 ? `a task of ${address}` : []))
+  }
+
   advance(nodePhase: ShutdownPhase): void {
     const { acquireLock, hasSuccessor, offer, shutdown } = this.#environment
+    if (nodePhase === 'intake') return
     if (nodePhase === 'grace') return this.#startGrace()
     if (!this.isPastGrace) this.#endGrace()
-    if (nodePhase === 'cancel') for (const work of this.#host.backgroundWork) work.cutShort('its node closed')
+    if (nodePhase === 'handover') for (const work of this.#host.backgroundWork) work.cutShort('its time was up')
     if (nodePhase === 'close') return this.#reportUnfinishedTurns()
 
     const mayResume = this.#phase === 'left' && !shutdown.hasReached('stop') && this.#operation === undefined
@@ -242,7 +273,7 @@ export class Departure implements ShutdownParticipant {
     this.#enter('draining')
     for (const work of this.#host.backgroundWork) {
       const { gracePeriod } = work.owner.type
-      if (gracePeriod === 0 || !work.isStarted) continue
+      if (gracePeriod === 0 || !work.isStarted || work.isTask) continue
       const period = `the \`gracePeriod\` of ${gracePeriod} ms`
       const advice = 'if calls keep starting such work, make it a background task'
       work.cutShort(
@@ -262,6 +293,8 @@ export class Departure implements ShutdownParticipant {
 
   /** Takes the next step toward the `left` phase. A timer or a call can start a turn in an actor that was at rest. */
   #stopActors(): void {
+    for (const activation of this.#finishingTasks) if (!activation.runsBackgroundTask) this.#stop(activation, false)
+
     const now = this.#host.environment.clock.now()
     const sweptAt = this.#sweptAt
     const isStandingIn = this.#phase === 'draining' && this.#isLastHost
@@ -287,8 +320,11 @@ export class Departure implements ShutdownParticipant {
    * run out of time.
    */
   #stop(activation: Activation, hasDrainJustEnded: boolean): void {
-    const isKnown = this.#stopping.has(activation)
+    const wasStopping = this.#stopping.has(activation)
     this.#stopping.add(activation)
+    if (activation.runsBackgroundTask) return void this.#finishingTasks.add(activation)
+
+    const isKnown = !this.#finishingTasks.delete(activation) && wasStopping
     if (hasDrainJustEnded) this.#stragglers.push(activation)
 
     const runsQueue = !hasDrainJustEnded && !this.#environment.hasSuccessor(activation.type.name)

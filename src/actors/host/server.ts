@@ -114,6 +114,7 @@ export class ActorServer {
     const unregister = internals.shutdown.add({
       graceMs: () => this.#host.departure.graceMs(),
       has: (kind) => this.#host.departure.has(kind),
+      holders: () => this.#host.departure.holders(),
       advance: (phase) => {
         this.#rebalancer?.close()
         this.#host.departure.advance(phase)

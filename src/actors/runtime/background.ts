@@ -41,6 +41,8 @@ export class BackgroundWork implements TurnEffect {
   readonly owner: WorkOwner
   /** The host's phase when the work was requested. */
   readonly requestedIn: HostPhase
+  /** The run of a background task. A leaving host waits for it, whereas it aborts other work. */
+  readonly isTask: boolean
   isStarted = false
   isLate = false
   readonly #host: BackgroundHost
@@ -59,7 +61,9 @@ export class BackgroundWork implements TurnEffect {
     lifetime: ActorLifetime,
     work: (signal: AbortSignal) => unknown,
     turn: Turn | undefined,
+    isTask = false,
   ) {
+    this.isTask = isTask
     this.owner = owner
     this.requestedIn = host.departure.phase
     this.#host = host
@@ -100,7 +104,7 @@ export class BackgroundWork implements TurnEffect {
     await Promise.resolve()
 
     const stopping = this.#lifetime.signal
-    this.isLate = stopping.aborted || this.#host.departure.isPastGrace
+    this.isLate = stopping.aborted || (this.#host.departure.isPastGrace && !this.isTask)
     const timer = this.isLate ? this.#limitLateWork() : undefined
     if (!this.isLate) addAbortCallback(stopping, this.#onActorStop)
     try {

@@ -3,7 +3,7 @@
 /**
  * - `serving`: the node is not leaving.
  * - `grace`: the host waits for background work. Actors without such work move when they are next needed.
- * - `draining`: every actor stops once. If a class has no successor (a host that is staying), new calls start its
+ * - `draining`: every actor stops once, after its running tasks. If a class has no successor (a host that is staying), new calls start its
  *   actors again, because the work that leaving nodes are finishing may depend on any of those calls.
  * - `stopping`: the drain is over, and the remaining actors stop permanently.
  * - `left`: the host has no actors, and gives up its lock. A host whose classes all have successors gets here straight
@@ -36,6 +36,8 @@ export interface Situation {
   readonly phase: HostPhase
   readonly event: HostEvent
   readonly activity: Activity
+  /** Whether the actor is running a background task, which keeps it on this host. */
+  readonly runsTask: boolean
   /** Whether a responsive host of the actor's class is staying. */
   readonly hasSuccessor: boolean
   /** Whether running work may be waiting for the event. */
@@ -48,7 +50,15 @@ export interface Situation {
   readonly endangersHooks: boolean
 }
 
-export function decide({ phase, event, activity, hasSuccessor, isNested, endangersHooks }: Situation): Verdict {
+export function decide({
+  phase,
+  event,
+  activity,
+  runsTask,
+  hasSuccessor,
+  isNested,
+  endangersHooks,
+}: Situation): Verdict {
   if (phase === 'serving') return 'run'
 
   if (phase === 'grace') {
@@ -59,9 +69,11 @@ export function decide({ phase, event, activity, hasSuccessor, isNested, endange
     return activity === 'finishing' && event === 'background-task' && !isNested ? 'wait' : 'run'
   }
 
+  // The task may be waiting for a call, or for a task that it has scheduled. A backlog must not prolong the wait.
+  if (runsTask) return event === 'background-task' && !isNested ? 'wait' : 'run'
   if (hasSuccessor) return 'move'
   if (endangersHooks) return 'refuse'
-  // The host is aborting background work by now, so a background task would only be started twice.
+  // A new background task would delay the shutdown, and the next host can run it.
   if (phase === 'draining') return event === 'background-task' ? 'wait' : 'run'
   return phase === 'stopping' && event === 'call' && isNested ? 'run' : 'refuse'
 }

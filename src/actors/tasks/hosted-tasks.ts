@@ -145,6 +145,10 @@ export class HostedTasks implements TaskBackend {
     return this.#runner.count
   }
 
+  get isRunningInBackground(): boolean {
+    return this.#runner.runs.size > 0
+  }
+
   now(): number {
     return this.#host.environment.wallClock()
   }

@@ -99,7 +99,7 @@ export class TaskRunner {
     })
     // The task is deleted first, so that it can schedule itself again under the same key.
     this.#store.finish(this.#store.inTurn, task)
-    return this.#call(task, this.#activation.signal)
+    return this.#call(task, () => this.#activation.signal)
   }
 
   runInBackground(task: LoadedTask, onEnd: () => void): void {
@@ -113,7 +113,14 @@ export class TaskRunner {
         onEnd()
       }
     }
-    const { controller } = new BackgroundWork(this.#host, activation, activation.ensureLifetime(), work, undefined)
+    const { controller } = new BackgroundWork(
+      this.#host,
+      activation,
+      activation.ensureLifetime(),
+      work,
+      undefined,
+      true,
+    )
     const run = new HostedRun(this.#scheduler, task, controller)
     this.runs.set(task.id, run)
   }
@@ -156,11 +163,18 @@ export class TaskRunner {
 
   async #attempt(run: HostedRun, signal: AbortSignal): Promise<void> {
     const { task } = run
-    // An aborted task may return early, so it has not succeeded.
-    const counts = (): boolean => !signal.aborted && run.state === 'current' && this.#activation.isRunning
+    let hasSignal = false
+    const getSignal = (): AbortSignal => {
+      hasSignal = true
+      return signal
+    }
+    // An aborted task may return early, so it has not succeeded. One that never took its signal cannot have done that.
+    const counts = (): boolean =>
+      !(hasSignal && signal.aborted) && run.state === 'current' && this.#activation.isRunning
+    if (signal.aborted) return
     try {
       try {
-        if (counts()) await currentRun.run(run, () => this.#call(task, signal))
+        if (counts()) await currentRun.run(run, () => this.#call(task, getSignal))
       } finally {
         // The changes that the run has queued are a part of it, even if it has not awaited them.
         await this.turns.afterExclusiveTurns()
@@ -180,11 +194,17 @@ export class TaskRunner {
     }
   }
 
-  #call({ data, failures, id }: LoadedTask, signal: AbortSignal): unknown {
+  #call({ data, failures, id }: LoadedTask, getSignal: () => AbortSignal): unknown {
     const { run } = this.#scheduler.definitionOf(id) as TaskDefinition
     const [, key] = splitTaskId(id)
     this.#scheduler.guard.forget(id)
-    return run(restoreValue(data, this.#host.environment.types), { key, attempt: failures + 1, signal })
+    return run(restoreValue(data, this.#host.environment.types), {
+      key,
+      attempt: failures + 1,
+      get signal() {
+        return getSignal()
+      },
+    })
   }
 
   #succeeded({ id }: LoadedTask): void {

@@ -17,6 +17,7 @@ import { errorMessage, hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
 import { type Connection, connect, type TsunagiConnection } from './connection.ts'
 import { identifyJobsOf, SEND_FOR_JOB } from './job-identity.ts'
+import { type Consumer, closeAtLeave } from './leave.ts'
 import { normalize, workerSettings } from './normalize.ts'
 import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
@@ -70,11 +71,18 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
     })
     this.once('closing', () => backend.emit(WORKER_CLOSING))
   }
+  if (this instanceof EventEmitter && role !== undefined) {
+    const finished = new Promise<void>((resolve) => backend.once(BACKEND_CLOSING, resolve))
+    const register = ({ node }: QueueClient): void =>
+      closeAtLeave(this as unknown as Consumer, role !== 'reader', node, finished)
+    connection.client.then(register).catch(() => {})
+  }
   return backend
 } satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
 const WORKER_PAUSED = Symbol('worker paused')
 const WORKER_CLOSING = Symbol('worker closing')
+const BACKEND_CLOSING = Symbol('backend closing')
 
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const ADAPTED_OPERATIONS = [
@@ -223,6 +231,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   async #close(): Promise<void> {
     this.#isClosed = true
+    this.emit(BACKEND_CLOSING)
     this.#workerRequests.close()
     this.#waits.abort()
     const client = await this.#connection.client.catch(() => undefined)
@@ -247,7 +256,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   async #limitRequests(): Promise<void> {
     const client = await this.#connection.client
     if (this.#isClosed) return
-    this.#workerRequests.limit(client.clock, () => {
+    this.#workerRequests.limit(client.node.clock, () => {
       client.warnOfAbandonedRequests(this.#name)
       return new Error(CONNECTION_CLOSED)
     })

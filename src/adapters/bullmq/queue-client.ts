@@ -220,8 +220,8 @@ export class QueueClient {
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }
 
-  get clock(): TsunagiNode['clock'] {
-    return this.#node.clock
+  get node(): TsunagiNode {
+    return this.#node
   }
 
   /** Explains why a closing worker has given up on its requests. */

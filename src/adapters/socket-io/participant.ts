@@ -3,7 +3,6 @@ import type { BroadcastOptions, ClusterResponse } from 'socket.io-adapter'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
-import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { jsonTerm } from '../../erlang/term/json-values.ts'
@@ -41,15 +40,6 @@ const HEARTBEAT_TYPES: readonly unknown[] = [
 ]
 
 const budgets = new WeakMap<Server, RecoveryBudget>()
-const warnedServers = new WeakSet<Server>()
-
-/** A session is saved only when its client disconnects, so it must do that while the node can still hand it over. */
-function warnAboutClients(server: Server, logger: Logger): void {
-  if (warnedServers.has(server)) return
-  warnedServers.add(server)
-  const advice = 'Call io.engine.close() before node.leave()'
-  logger.warn({}, `socket.io: the node is leaving while clients are connected, so they may not recover. ${advice}`)
-}
 
 /** What the namespaces of a Socket.IO server have in common. */
 export interface ServerSetup {
@@ -118,7 +108,7 @@ export class Participant {
       events: {
         nodeup: (peer) => this.#announce(peer),
         nodedown: (peer) => this.#nodeDown(peer),
-        leaving: () => this.#drain(server),
+        leaving: () => this.#drain(),
         'engine-up': () => this.recovery?.setOnline(true),
         'engine-down': () => this.recovery?.setOnline(false),
       },
@@ -160,11 +150,8 @@ export class Participant {
   }
 
   /** Retires, but keeps answering the other servers for as long as the node receives their messages. */
-  #drain(server: Server): void {
+  #drain(): void {
     const wasServer = this.role === 'server'
-    if (wasServer && this.recovery?.histories.isEmpty === false && this.remoteSuccessors.length > 0) {
-      warnAboutClients(server, this.channel.logger)
-    }
     this.retire()
     this.#isDraining = wasServer
   }

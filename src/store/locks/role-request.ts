@@ -10,8 +10,6 @@ export class RoleRequest implements HeldRole {
   readonly name: string
   isApplication = false
   gracePeriod = 0
-  /** Set once a leaving node waits for this request. Called when its code has stopped. */
-  onStopped: (() => void) | undefined
   /** 0 until the role is granted. */
   fence = 0
   isAborted = false

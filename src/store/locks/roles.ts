@@ -61,8 +61,8 @@ export interface HoldOptions extends WaitOptions {
   readonly concurrency?: number | undefined
   readonly durability?: Durability | undefined
   /**
-   * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The deadline of `leave()` starts
-   * afterward. It covers a call that is made before `leave()`, and meanwhile the node's modules pass new calls to other
+   * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The period does not count
+   * toward the deadline of `leave()`, and `signal` aborts only afterward. It covers a call that is made before `leave()`, and meanwhile the node's modules pass new calls to other
    * providers. Default: the store's `gracePeriod`, which is 0 unless it is set. At most a day.
    */
   readonly gracePeriod?: number | undefined
@@ -119,6 +119,7 @@ export class Roles {
   #isActionDue = false
   #tickedAt = 0
   readonly #stoppedKinds = new Set<RoleKind>()
+  #refusesLocks = false
   #isClosing = false
 
   /** @param self the name of this node @param onLost called when this node loses a role that it holds */
@@ -154,9 +155,13 @@ export class Roles {
 
   /** Whether any role must be released before the store can close. */
   get isBusy(): boolean {
-    // Code that a leaving node has already waited for gets no more time.
-    for (const { onStopped } of this.#requests.values()) if (onStopped === undefined) return true
+    if (this.#requests.size > 0) return true
     return this.#pendingDeletes > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
+  }
+
+  /** The requests under which the application's code is running. */
+  get running(): RoleRequest[] {
+    return [...this.#requests.values()].filter(({ isApplication, fence }) => isApplication && fence > 0)
   }
 
   /** The longest `gracePeriod` among the requests that hold a role, or wait for one. */
@@ -252,8 +257,8 @@ export class Roles {
   ): Promise<T> {
     const { signal } = options
     signal?.throwIfAborted()
-    const isRetired = this.#stoppedKinds.has(kind) && options.isApplication && kind === 'singleton'
-    if (this.#isClosing || isRetired) throw this.#core.closedError()
+    const isRetired = kind === 'singleton' ? this.#stoppedKinds.has(kind) : this.#refusesLocks
+    if (this.#isClosing || (isRetired && options.isApplication)) throw this.#core.closedError()
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
     const request = new RoleRequest(kind, name, this.checkLeases)
@@ -274,7 +279,6 @@ export class Roles {
       removeAbortCallback(signal, onAbort)
       this.#requests.delete(key)
       if (request.fence > 0) this.#released(request)
-      request.onStopped?.()
       // A caller that has canceled its wait, or could not even join the queue, gets its error without a further delay.
       const isQueued = request.fence > 0 || (!request.isAborted && this.#core.live(key) !== undefined)
       this.#candidates.leave(key)
@@ -312,15 +316,23 @@ export class Roles {
 
   /**
    * Aborts the application's singletons or lock requests, while the leaving node can still serve their cleanup. New
-   * locks can be taken until the store closes, because cleanup code may need them. Idempotent.
+   * locks can still be taken, because cleanup code may need them. Idempotent.
    */
-  stopApplication(kind: RoleKind, onAborted: (request: RoleRequest, stopped: Promise<void>) => void): void {
-    if (this.#stoppedKinds.has(kind)) return
+  stopApplication(kind: RoleKind): void {
+    if (!this.#stoppedKinds.has(kind)) this.#abortApplication(kind)
+  }
+
+  /** Aborts the application's lock requests, and rejects later ones. Idempotent. */
+  refuseLocks(): void {
+    if (this.#refusesLocks) return
+    this.#refusesLocks = true
+    this.#abortApplication('lock')
+  }
+
+  #abortApplication(kind: RoleKind): void {
     this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
-      if (!request.isApplication || request.kind !== kind) continue
-      onAborted(request, new Promise((resolve) => (request.onStopped = resolve)))
-      request.abort(this.#core.closedError())
+      if (request.isApplication && request.kind === kind) request.abort(this.#core.closedError())
     }
   }
 

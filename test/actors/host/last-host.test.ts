@@ -293,7 +293,7 @@ it('the last host handles the messages that its sockets have received', async ()
   expect(handled).toEqual([...messages, 'closed'])
 })
 
-it('the last host leaves although a service handler never finishes', async () => {
+it('the last host stops its actors although a service handler never finishes', async () => {
   const entered = deferred()
   const { caller, host } = await startHosts({ Log })
   const store = await host.store({ name: 'events' })
@@ -302,11 +302,11 @@ it('the last host leaves although a service handler never finishes', async () =>
     .service('poll')
     .call(null)
     .catch(() => {})
-  await entered.promise
+  await Promise.all([entered.promise, caller.actor<Log>('Log', 'a').add(1)])
 
-  await host.leave({ deadline: Number.POSITIVE_INFINITY })
+  await expect(host.leave({ deadline: 1000 })).rejects.toThrow('a handler of the service "poll"')
 
-  expect(host.closed).toBe(true)
+  expect(host.stores().flatMap(({ roles }) => roles.filter(({ kind }) => kind === 'lock'))).toEqual([])
 })
 
 it('a host warns if the `deadline` cuts `onStop` short', async () => {

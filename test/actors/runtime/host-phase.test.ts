@@ -9,7 +9,15 @@ const ALL: Situation[] = PHASES.flatMap((phase) =>
   ACTIVITIES.flatMap((activity) =>
     EVENTS.flatMap((event) =>
       [true, false].flatMap((hasSuccessor) =>
-        [true, false].map((isNested) => ({ phase, activity, event, hasSuccessor, isNested, endangersHooks: false })),
+        [true, false].map((isNested) => ({
+          phase,
+          activity,
+          event,
+          hasSuccessor,
+          isNested,
+          endangersHooks: false,
+          runsTask: false,
+        })),
       ),
     ),
   ),
@@ -60,6 +68,13 @@ describe('a host', () => {
 
   it('runs everything for an actor that its background work keeps from moving', () => {
     expect(verdictsIf(({ activity, phase }) => phase === 'grace' && activity === 'working')).toEqual(['run'])
+  })
+
+  it('keeps an actor that runs a task after the grace period, but starts only the tasks that it may be waiting for', () => {
+    for (const each of ALL.filter(({ phase }) => phase === 'draining' || phase === 'stopping')) {
+      const isHeldBack = each.event === 'background-task' && !each.isNested
+      expect(decide({ ...each, runsTask: true })).toBe(isHeldBack ? 'wait' : 'run')
+    }
   })
 
   it('protects slow `onStop` hooks only as the last host, and only after its grace period', () => {

@@ -59,11 +59,11 @@ describe('a task that crashes its host', () => {
 
   it('backs off although its hosts leave gracefully after an uncaught exception', async () => {
     const { attempts, call, hosts, named, pass, until } = await startPuppets(3)
-    const crash: Body = (actor, { attempt }) => {
+    const crash: Body = (actor, { attempt, signal }) => {
       attempts.push(attempt)
       process.emit('uncaughtExceptionMonitor', new Error('no error listener'))
-      setImmediate(() => void named(actor.host()).leave())
-      return deferred().promise
+      setImmediate(() => void named(actor.host()).leave({ deadline: 2000 }))
+      return new Promise((resolve) => signal.addEventListener('abort', resolve))
     }
     await call((actor) => actor.background(crash))
 

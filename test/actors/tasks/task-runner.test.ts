@@ -67,9 +67,10 @@ describe('a background task', () => {
   })
 
   it('stays stored if it returns after its signal has aborted', async () => {
-    const { finish, lifetime, runner, start, store } = taskRunner()
+    const { finish, lifetime, run, runner, start, store } = taskRunner()
     await start()
     lifetime.stop()
+    expect(run.mock.lastCall?.[1]).toMatchObject({ signal: { aborted: true } })
     await finish()
     expect([store.finish.mock.calls, runner.count]).toEqual([[], 0])
   })

@@ -1,6 +1,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { setTimeout as pause } from 'node:timers/promises'
 import { Server, type ServerOptions } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -19,14 +20,14 @@ async function serve(node: TsunagiNode, options: Partial<ServerOptions>, own: Ts
   const io = new Server(http, { adapter: createAdapter(node, own), ...options })
   onTestFinished(() => io.close())
 
-  const open = async (path = '/') => {
-    const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}${path}`
+  const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`
+  const open = async () => {
     const client = connect(url, { transports: ['websocket'], forceNew: true, reconnection: false })
     onTestFinished(() => void client.close())
     await new Promise<void>((resolve) => client.once('connect', resolve))
     return client
   }
-  return { node, io, open }
+  return { node, io, open, url }
 }
 
 async function servePair(cluster: Cluster, options: Partial<ServerOptions>, own?: TsunagiAdapterOptions) {
@@ -40,7 +41,7 @@ describeEngines('a Socket.IO server whose node is finishing a call', (on) => {
   it.each([{}, RECOVERY])('exchanges requests with the others until then, with the options %o', async (options) => {
     await using cluster = await Cluster.create()
     const { old, staying } = await servePair(cluster, options, on)
-    for (const { open } of [old, staying]) (await open()).on('ping', (reply) => reply('pong'))
+    for (const { open } of [old, staying, staying]) (await open()).on('ping', (reply) => reply('pong'))
     const [started, gate] = [deferred(), deferred()]
     const work = (): Promise<void> => {
       started.resolve()
@@ -64,20 +65,28 @@ describeEngines('a Socket.IO server whose node is finishing a call', (on) => {
 })
 
 describe('a Socket.IO server whose node leaves', () => {
-  it.each([
-    ['warns once if it has recovery and clients', RECOVERY, false, 1],
-    ['does not warn once it has closed its clients', RECOVERY, true, 0],
-    ['does not warn without recovery', {}, false, 0],
-  ])('%s', async (_, options, closesClients, warnings) => {
+  it('disconnects its clients, which recover elsewhere, and lets `disconnect` handlers use the node', async () => {
     await using cluster = await Cluster.create()
-    const { old, staying } = await servePair(cluster, options)
-    for (const { io } of [old, staying]) io.of('/admin')
-    await Promise.all([old.open(), old.open('/admin')])
+    const { old, staying } = await servePair(cluster, RECOVERY)
+    await Promise.all([old, staying].map(({ node }) => node.store().ready({ nodes: 1, ...WAIT })))
+    old.io.on('connection', (socket) =>
+      socket.on('disconnect', () => pause(200).then(() => old.node.store().put('offline', true))),
+    )
+    const client = await old.open()
+    // A client needs an event before it can recover.
+    await new Promise((resolve) => client.once('hello', resolve) && old.io.emit('hello'))
 
-    if (closesClients) old.io.engine.close()
-    await old.node.leave()
+    const left = old.node.leave()
+    await vi.waitUntil(() => client.disconnected, WAIT)
+    // The old server is still listening.
+    await new Promise((resolve) => client.once('connect_error', resolve).connect())
+    staying.io.emit('news', 'missed')
+    await left
 
-    expect(cluster.lines('warn', 'io.engine.close()')).toHaveLength(warnings)
+    Object.assign(client.io, { uri: staying.url })
+    const news = await new Promise((resolve) => client.once('news', resolve).connect())
+    expect([client.recovered, news]).toEqual([true, 'missed'])
+    expect(await staying.node.store().get('offline', { consistent: true })).toBe(true)
   })
 
   it('logs an event that comes too late without a stack trace', async () => {

@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
-import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
@@ -160,54 +159,5 @@ describe('a leaving provider whose lock has a `gracePeriod`', () => {
 
     expect(await charged).toBe(true)
     await left
-  })
-})
-
-describe('a leaving node that gives up on running work', () => {
-  async function start() {
-    const warnings: string[] = []
-    const logger = { ...silentLogger, warn: (_: unknown, message: string) => void warnings.push(message) }
-    const cluster = await startCluster(1, { logger })
-    return { node: cluster.nodes[0], warnings, [Symbol.asyncDispose]: () => cluster.close() }
-  }
-
-  it.for(['before', 'during'])('warns of a lock taken %s leave(), and resolves its finished job', async (when) => {
-    await using scene = await start()
-    const { node, warnings } = scene
-    const store = node.store()
-    const [started, finished] = [deferred(), deferred<string>()]
-    const runJob = (): Promise<string> =>
-      store.lock('export', () => {
-        started.resolve()
-        return finished.promise
-      })
-    const first = await store.lock('first')
-    const cleanUp = async (): Promise<string> => {
-      await once(first.signal, 'abort')
-      void started.promise.then(first.release)
-      return runJob()
-    }
-    const job = when === 'before' ? first.release().then(runJob) : cleanUp()
-    if (when === 'before') await started.promise
-
-    await node.leave({ deadline: 500 })
-    finished.resolve('done')
-
-    expect(await job).toBe('done')
-    expect(warnings).toEqual([expect.stringMatching(/the lock "export"/)])
-  })
-
-  it('warns of a singleton, with its own remedy', async () => {
-    await using scene = await start()
-    const { node, warnings } = scene
-    const finished = deferred()
-    const singleton = node.store().singleton('cron', () => finished.promise)
-    await expect.poll(() => singleton.isRunning).toBe(true)
-
-    await node.leave({ deadline: 200 })
-    finished.resolve()
-
-    expect(warnings).toEqual([expect.stringMatching(/"cron"/)])
-    expect(warnings[0]).not.toContain('gracePeriod')
   })
 })

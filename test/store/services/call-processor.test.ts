@@ -253,18 +253,18 @@ describe('a running handler', () => {
     },
   )
 
-  it('delays idleness until its reply is sent, and a draining processor starts no further call', async () => {
+  it('is tracked until it has returned, and a draining processor starts no further call', async () => {
     const { answers, call, processor, result, settle } = slowScene()
     const done: unknown[] = []
     call(1, 'slow')
     processor.drain(() => done.push('drained'))
-    processor.whenIdle(() => done.push([...answers]))
+    const isRunning = processor.trackHandlers()
     call(2, '', 1)
     await settle()
-    expect(done.splice(0)).toEqual(['drained'])
+    expect([done, isRunning()]).toEqual([['drained'], true])
     result.resolve('done')
     await settle()
-    expect(done).toEqual([[[1, 'done']]])
+    expect([answers, isRunning()]).toEqual([[[1, 'done']], false])
   })
 })
 

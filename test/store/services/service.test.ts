@@ -109,21 +109,21 @@ describe('a service', () => {
     await entered.promise
 
     const left = host.leave()
-    await seen(() => expect(shutdown.hasReached('services')).toBe(true))
+    await seen(() => expect(shutdown.hasReached('drain')).toBe(true))
     proceed.resolve()
 
     expect(await reply).toMatchObject({ sum: 2 })
     await left
   })
 
-  it.each([false, true])('lets its node leave while a handler waits, with `longPolls: %s`', async (longPolls) => {
+  it('lets its node leave while a long poll waits', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a', 'b'])
     const entered = deferred<TsunagiNode>()
     let runs = 0
     for (const [i, store] of stores.entries()) {
       store.service('poll', () => ({
-        longPolls,
+        longPolls: true,
         handleCall() {
           entered.resolve(nodes[i] as TsunagiNode)
           return ++runs === 1 ? new Promise(() => {}) : runs

@@ -1,4 +1,4 @@
-import type { ShutdownPhase, WorkKind } from '../../../../src/node/shutdown.ts'
+import type { ShutdownPhase, WorkKind } from '../../../../src/node/shutdown-phases.ts'
 import { Deploys } from './deploy-checker.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import { ScheduleError } from './store-checker.ts'
