@@ -7,6 +7,7 @@ import { EncodeError, MAX_ENCODE_DEPTH } from '../../erlang/term/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { toStruct } from '../../erlang/term/js-values.ts'
 import { countLostItems } from '../../erlang/term/lost-items.ts'
+import { SharedParts } from '../../erlang/term/shared-parts.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 
@@ -19,8 +20,11 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
   const ancestors = new Set<object>()
   const path: string[] = []
+  const shared = new SharedParts<unknown>()
 
   function visit(value: unknown, key: string, step: string): unknown {
+    const known = shared.visit(value)
+    if (known !== undefined) return known
     if (typeof value !== 'object' || value === null || isSentWhole(value, types)) return value
     // The encoder reports the excess depth.
     if (ancestors.size > MAX_ENCODE_DEPTH) return value
@@ -36,7 +40,7 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
       typeof view !== 'object' || view === null || isSentWhole(view, types) ? view : copy(view, keepsFunctions)
     ancestors.delete(value)
     path.pop()
-    return result
+    return shared.converted(value, result)
   }
 
   function copy(value: object, keepsFunctions: boolean): unknown {

@@ -6,6 +6,7 @@ import { setProperty } from './decoder.ts'
 import { copyRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { UnmarkedMaps } from './js-values.ts'
+import { SharedParts } from './shared-parts.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
 
@@ -17,6 +18,7 @@ interface PathNode {
   readonly parent: PathNode | undefined
   /** Whether a `Map` or a `Set` inside this object keeps its contents. */
   readonly keepsCollections: boolean
+  readonly shared: SharedParts<Term>
 }
 
 /**
@@ -33,12 +35,12 @@ interface PathNode {
  * jsonTerm({ at: new Date(0), by: undefined }) // { at: '1970-01-01T00:00:00.000Z' }
  */
 export function jsonTerm(value: unknown): Term {
-  return convert(value, '', '', undefined)
+  return convert(value, '', '', startPath(false))
 }
 
 /** Like {@link jsonTerm}, but a `Map` becomes a map, and a `Set` becomes a list. */
 export function jsonTermWithCollections(value: unknown): Term {
-  return convert(value, '', '', { value: {}, step: '', parent: undefined, keepsCollections: true })
+  return convert(value, '', '', startPath(true))
 }
 
 /** Converts an outgoing value to a term according to the `values` option. */
@@ -46,14 +48,21 @@ export function toOutgoingTerm(value: unknown, options: Pick<EncodeOptions, 'val
   return options.values === 'json' ? jsonTerm(value) : (value as Term)
 }
 
-function convert(given: unknown, key: string, step: string, parent: PathNode | undefined): Term {
+function startPath(keepsCollections: boolean): PathNode {
+  return { value: {}, step: '', parent: undefined, keepsCollections, shared: new SharedParts() }
+}
+
+function convert(given: unknown, key: string, step: string, parent: PathNode): Term {
+  const known = parent.shared.visit(given)
+  if (known !== undefined) return known
+
   const value = hasToJSON(given) && !isBytes(given) && !isTermObject(given) ? given.toJSON(key) : given
   switch (typeof value) {
     case 'number':
       // JSON writes -0 as 0.
       return Number.isFinite(value) ? value + 0 : null
     case 'object':
-      return value === null ? null : convertObject(value, step, parent)
+      return value === null ? null : parent.shared.converted(given, convertObject(value, step, parent))
     case 'function':
     case 'symbol':
       return undefined
@@ -62,15 +71,15 @@ function convert(given: unknown, key: string, step: string, parent: PathNode | u
   }
 }
 
-function convertObject(value: object, step: string, parent: PathNode | undefined): Term {
+function convertObject(value: object, step: string, parent: PathNode): Term {
   if (isBytes(value)) return value
   if (ArrayBuffer.isView(value)) return new Uint8Array(value.buffer, value.byteOffset, value.byteLength)
   if (types.isAnyArrayBuffer(value)) return new Uint8Array(value)
   if (types.isBoxedPrimitive(value)) return convert(value.valueOf(), '', step, parent)
   if (isTermObject(value) && !isTuple(value)) return value as Term
 
-  const current: PathNode = { value, step, parent, keepsCollections: parent?.keepsCollections ?? false }
-  for (let node = parent; node !== undefined; node = node.parent) {
+  const current: PathNode = { value, step, parent, keepsCollections: parent.keepsCollections, shared: parent.shared }
+  for (let node: PathNode | undefined = parent; node !== undefined; node = node.parent) {
     if (node.value === value)
       throw new EncodeError('an object that contains itself has no Erlang form', formatPath(current))
   }

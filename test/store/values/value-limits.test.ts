@@ -48,3 +48,14 @@ it('a call or a message that is too large fails alone', { timeout: 60_000 }, asy
   ).toThrow('too large')
   expect(await mail.echo(1)).toBe(1)
 })
+
+it.each([{ values: 'json' }, { instances: 'json' }])('%o does not expand shared references first', async (options) => {
+  await using cluster = await startCluster(2, options)
+  const [caller, provider] = cluster.nodes
+  await provider.expose({ mail: { echo: (value) => value } })
+  await expect(caller.proxy('mail').echo(hugeValue())).rejects.toMatchObject(LIMIT)
+  await expect(caller.store().put('key', hugeValue())).rejects.toMatchObject(LIMIT)
+
+  const rows = new Array(60_000).fill({ tags: ['a'] })
+  expect(await caller.proxy('mail').echo(rows)).toEqual(rows)
+})
