@@ -66,6 +66,7 @@ export class TsunagiSessionStore extends SessionStore {
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
   readonly #baselines = new WeakMap<object, Baseline>()
+  /** By session object, and by each cookie that this store or express-session has made, because a copy shares that cookie. */
   readonly #origins = new WeakMap<object, Origin>()
 
   /**
@@ -91,7 +92,7 @@ export class TsunagiSessionStore extends SessionStore {
 
       const session = decodeSession(entry)
       this.#results.set(session, entry)
-      this.#origins.set(session, { key, version: entry.version })
+      this.#setOrigin(session, { key, version: entry.version }, true)
       return session
     })
   }
@@ -102,11 +103,11 @@ export class TsunagiSessionStore extends SessionStore {
     const entry = this.#results.get(data)
     if (entry !== undefined) this.#baselines.set(session, { entry, cookie: cookieSettings(session) })
     const origin = this.#origins.get(data)
-    if (origin !== undefined) this.#origins.set(session, origin)
+    if (origin !== undefined) this.#setOrigin(session, origin, true)
     return session
   }
 
-  /** Saves a session. If this object came from the store, and its session has since ended, nothing is written. */
+  /** Saves a session. Nothing is written if this object, or the one that it is a shallow copy of, belongs to a session that has ended. */
   override set(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
     const loaded = this.#baselines.get(session)?.entry
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
@@ -119,9 +120,9 @@ export class TsunagiSessionStore extends SessionStore {
       const key = storeKey(id)
       const next = encoded()
       const remember = (version: Version | undefined): void => {
-        if (version !== undefined && new Object(session) === session) this.#origins.set(session, { key, version })
+        if (version !== undefined) this.#setOrigin(session, { key, version }, session instanceof Session)
       }
-      const origin = this.#origins.get(session)
+      const origin = this.#origins.get(session) ?? this.#origins.get(session?.cookie)
       if (origin?.key !== key || next.lifetimeMs <= 0) {
         return remember(await this.#access.write(key, () => write(sessions, key, next)))
       }
@@ -231,6 +232,13 @@ export class TsunagiSessionStore extends SessionStore {
 
   override clear(done?: Callback<void>): Promise<void> {
     return this.#scan(done, async (sessions) => void (await sessions.clear()))
+  }
+
+  /** @param hasOwnCookie false if the application made the cookie, which unrelated sessions may then share */
+  #setOrigin(session: SessionData, origin: Origin, hasOwnCookie: boolean): void {
+    for (const object of hasOwnCookie ? [session, session.cookie] : [session]) {
+      if (new Object(object) === object) this.#origins.set(object, origin)
+    }
   }
 
   #scan<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {

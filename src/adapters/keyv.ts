@@ -27,6 +27,8 @@ const JSON_TERMS = { binaries: 'string', maps: 'object', floats: 'number', keys:
 /** The separator that Keyv 6 puts between a namespace and a key when several Keyv instances share the adapter. */
 const SEPARATOR = '::'
 
+const MAX_TIMESTAMP_AGE_MS = 86_400_000
+
 /**
  * A storage adapter for Keyv 5 and 6 that all nodes share. By default, a read returns every write that was
  * acknowledged before it, on any process.
@@ -124,9 +126,7 @@ export class KeyvTsunagi extends EventEmitter {
     return this.#attempt('write', false, () =>
       this.#withKey('write', key, async (values, storedKey) => {
         const time = milliseconds(expiry, 'ttl')
-        // Keyv 6 passes a timestamp, and other callers pass a duration.
-        const isTimestamp = time !== undefined && time >= MIN_TIMESTAMP_MS && (this.#keyv6Count > 0 || !this.#isKeyv5)
-        const ttl = isTimestamp ? time - Date.now() : time
+        const ttl = time !== undefined && this.#isTimestamp(time) ? time - Date.now() : time
 
         // Keyv passes a string unless serialization is disabled.
         const written = typeof value === 'string' || value === undefined ? value : JSON.parse(JSON.stringify(value))
@@ -198,6 +198,15 @@ export class KeyvTsunagi extends EventEmitter {
       'ERR_UNSUPPORTED',
       `${problem}, because they share one KeyvTsunagi. Give each its own adapter`,
     )
+  }
+
+  /**
+   * Keyv 5 passes durations, and the first Keyv 6 passes timestamps. Other callers, such as cache-manager, cannot be
+   * identified. From them, a time long past is a duration of decades.
+   */
+  #isTimestamp(time: number): boolean {
+    if (time < MIN_TIMESTAMP_MS || (this.#isKeyv5 && this.#keyv6Count === 0)) return false
+    return this.#keyv6Count === 1 || time > Date.now() - MAX_TIMESTAMP_AGE_MS
   }
 
   get #isKeyv5(): boolean {

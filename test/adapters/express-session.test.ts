@@ -282,6 +282,20 @@ it('does not revive a destroyed session through an object that it has returned o
   expect([await store.get('rotated'), await store.get('id')]).toEqual([{ user: 'Ada' }, { user: 'Grace' }])
 })
 
+it("does not revive a destroyed session through a copy, and does not mistake an application's shared cookie for one", async () => {
+  await using scene = await twoNodes()
+  const store = new TsunagiSessionStore(scene.b)
+  const cookie = { originalMaxAge: HOUR }
+  await store.set('id', { cookie, user: 'Ada' })
+  const copies = [{ ...(await store.get('id')) }, { ...store.createSession({}, await store.get('id')) }]
+  await store.destroy('id')
+
+  for (const copy of copies) await store.set('id', copy)
+  expect(await store.get('id')).toBeNull()
+  await store.set('id', { cookie, user: 'Grace' })
+  expect(await store.get('id')).toMatchObject({ user: 'Grace' })
+})
+
 it('keeps the expiry of a cookie that lasts a century', async () => {
   await using scene = await twoNodes()
   const store = new TsunagiSessionStore(scene.a)

@@ -303,3 +303,12 @@ it('answers has() through the getMany() of a subclass', async () => {
   await adapter.set('app:k', 'value')
   expect(await adapter.hasMany(['k', 'app:k'])).toEqual([true, false])
 })
+
+it('caches a value for 40 years under cache-manager', async () => {
+  await using cluster = await Cluster.create()
+  const cache = createCache({ stores: [new KeyvTsunagi(await cluster.start('a'))] })
+  const ttl = 40 * 365 * 86_400_000
+  await cache.set('k', 'kept', ttl)
+  expect(await cache.get('k')).toBe('kept')
+  expect(Math.abs((await cache.ttl('k')) - Date.now() - ttl)).toBeLessThan(60_000)
+})
