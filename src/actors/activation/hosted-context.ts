@@ -83,11 +83,13 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   }
 
   setAlarm(time: number | null): void {
+    this.turn?.rejectIfReadOnly('change the alarm')
     if (this.turn !== undefined) this.alarm = time
     else void this.runExclusive(() => this.setAlarm(time))
   }
 
   deleteSelf(): void {
+    this.turn?.rejectIfReadOnly('delete the actor')
     if (this.turn === undefined) {
       const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.#deleteInOwnTurn())]
       if (run !== undefined) run.deletion = deletion

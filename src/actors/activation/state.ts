@@ -6,7 +6,7 @@ import { checkRestored, findTypeFailure } from '../../erlang/term/opaque-value.t
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
-import { copyValue, lostWriteError, OwnedValue } from '../records/owned-value.ts'
+import { adoptValue, copyValue, lostWriteError, OwnedValue, rejectGetter } from '../records/owned-value.ts'
 import { LinkedState, snapshotState, snapshotWithLinks } from '../records/snapshot.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import type { ReportingHost } from '../runtime/problems.ts'
@@ -17,7 +17,14 @@ interface StateOwner {
   readonly address: string
   readonly id: string
   readonly type: HostedClass
+  readonly connections?: SharingConnections | undefined
   stop(): void
+}
+
+/** The actor's connections, whose data can share objects with the state. */
+interface SharingConnections {
+  usedData(): Iterable<ObjectGraph>
+  linkData(state: unknown): void
 }
 
 /** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
@@ -28,6 +35,8 @@ export class ActorState {
   #next: { readonly graph: ObjectGraph; readonly snapshot: EncodedTerm } | undefined
   /** A migration counts as a change of the first turn, so that its result is committed. Added defaults do not. */
   #isMigrated = false
+  /** Code outside a turn had changed the state before the running turn, so a `readOnly` method is not blamed for it. */
+  #hadPendingChange = false
   readonly #host: ReportingHost
   readonly #activation: StateOwner
   readonly #state: OwnedValue
@@ -38,8 +47,11 @@ export class ActorState {
     this.#activation = activation
 
     const initial = actor.state
+    // Adding defaults to a stored state would run a getter, and keep its result.
+    rejectGetter(ObjectGraph.of(initial, this.#types), 'this.state')
+    if (stored === undefined) activation.connections?.linkData(undefined)
     const loaded = stored === undefined ? copyValue(initial, this.#types) : this.#load(stored, initial)
-    const state = new OwnedValue(loaded, this.#types)
+    const state = new OwnedValue(loaded, this.#types, () => activation.connections?.usedData() ?? [])
     state.watchInitial(initial)
     this.#state = state
     this.#snapshot = stored ?? NO_STATE
@@ -54,13 +66,19 @@ export class ActorState {
     })
   }
 
+  /** The state's objects as they are now. */
+  get graph(): ObjectGraph {
+    return this.#next?.graph ?? this.#state.scan()
+  }
+
   get #types(): TypeRegistry | undefined {
     return this.#host.environment.types
   }
 
-  #takeSnapshot({ root, links }: ObjectGraph, previous = this.#snapshot): EncodedTerm {
+  #takeSnapshot(graph: ObjectGraph, previous = this.#snapshot): EncodedTerm {
+    rejectGetter(graph, 'this.state')
     try {
-      return snapshotWithLinks(root, links, previous, this.#types)
+      return snapshotWithLinks(graph.root, graph.links, previous, this.#types)
     } catch (error) {
       if (!hasCode(error, 'ERR_ENCODE')) throw error
       const { message, path = '' } = error as Partial<EncodeError>
@@ -78,8 +96,8 @@ export class ActorState {
   #load(stored: EncodedTerm, initial: unknown): unknown {
     const { id, type } = this.#activation
     const decoded = checkRestored(this.#decode(stored))
-    // A migration may add a shared constant.
-    const migrated = type.migrate === undefined ? decoded : copyValue(type.migrate(decoded, id) ?? decoded, this.#types)
+    this.#activation.connections?.linkData(decoded)
+    const migrated = type.migrate === undefined ? decoded : this.#migrate(decoded, type.migrate, id)
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
     }
@@ -90,20 +108,27 @@ export class ActorState {
     return { ...(copyValue(initial, this.#types) as object), ...migrated }
   }
 
+  /** What a migration adds is copied, because it may be a shared constant. The rest may be linked to a connection's data. */
+  #migrate(decoded: unknown, migrate: (stored: unknown, id: string) => unknown, id: string): unknown {
+    const own = new Set(ObjectGraph.of(decoded, this.#types).parts.map(({ object }) => object))
+    return adoptValue(migrate(decoded, id) ?? decoded, this.#types, own)
+  }
+
   /**
-   * Called between turns, where no turn can be failed for a mistake. Returns whether it has found that the state has
-   * changed, which it checks only for a sample of the calls, unless `isThorough` is set.
+   * Called between turns, where no turn can be failed for a mistake. Reports a change of the state, which it looks for
+   * only in a sample of the calls, unless `isThorough` is set.
    */
-  checkBetweenTurns(now: number, isThorough: boolean): boolean {
+  checkBetweenTurns(now: number, isThorough: boolean): void {
+    this.#hadPendingChange = false
     const { problems } = this.#host
     const path = this.#state.findLostWrite()
     if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', lostWriteError('this.state', path).message)
-    if (!isThorough && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return false
-    if (this.#isUnchanged()) return false
+    if (!isThorough && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return
+    if (this.#isUnchanged()) return
 
+    this.#hadPendingChange = true
     const message = 'its state changed outside a turn, so the change can be lost'
     problems.warnOnce(this.#activation, 'outside', `${message}. Use runExclusive() in timers, listeners and streams`)
-    return true
   }
 
   /**
@@ -120,7 +145,7 @@ export class ActorState {
 
     this.#next = { graph, snapshot }
     if (snapshot === this.#snapshot) return undefined
-    if (isReadOnly) {
+    if (isReadOnly && !this.#hadPendingChange) {
       const message = `${turnName}() changed the state of ${address}. Change a copy, or remove the method from readOnly`
       this.#fail(turnName, new TsunagiError('ERR_UNSUPPORTED', message))
     }

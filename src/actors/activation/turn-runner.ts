@@ -141,10 +141,9 @@ export abstract class TurnRunner<Host extends TurnHost> extends HostedContext<Ho
     turn.state = 'running'
     turn.isBlocking = this.type.isSlow(turn.name)
     if (turn.isBlocking) this.host.environment.later(() => (turn.isBlocking = false))
-    const isReadOnly = turn instanceof CallTurn && this.type.readOnly.has(turn.name)
-    const hasPendingChange = this.state?.checkBetweenTurns(turn.startedAt, isReadOnly || turn.name === STOP)
-    turn.isReadOnly = isReadOnly && !hasPendingChange
-    this.connections?.turnStarted()
+    turn.isReadOnly = turn instanceof CallTurn && this.type.readOnly.has(turn.name)
+    this.state?.checkBetweenTurns(turn.startedAt, turn.isReadOnly || turn.name === STOP)
+    this.connections?.turnStarted(turn)
 
     // Without async tracking, all of the actor's code is attributed to the running turn. That would be wrong if other
     // code, such as background work, can run meanwhile.

@@ -62,8 +62,3 @@ export function synchronous(condition: () => boolean): () => boolean {
     return result as boolean
   }
 }
-
-/** Refuses a second argument, except in code such as `keys.map(storage.get, storage)`, where the collection follows it. */
-export function rejectSecondArgument([second, third]: readonly unknown[], call: string, fix: string): void {
-  if (typeof third !== 'object') rejectArgument(second, call, fix)
-}

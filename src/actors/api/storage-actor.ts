@@ -1,9 +1,8 @@
 import { OptionError } from '../../base/errors.ts'
-import { boolean, integer, rejectArgument, resolveOptions } from '../../base/options.ts'
+import { boolean, integer, rejectArgument, rejectSecondArgument, resolveOptions } from '../../base/options.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { LAST_CHARACTER } from '../../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
-import { rejectSecondArgument } from './argument-checks.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 
 /** With its prefix, a key must fit into the 1,024 bytes by which servers order keys. */

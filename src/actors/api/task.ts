@@ -1,7 +1,7 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, fn, instance, resolveOptions } from '../../base/options.ts'
+import { boolean, fn, instance, rejectSecondArgument, resolveOptions } from '../../base/options.ts'
 import { Actor, contextOf } from './actor.ts'
-import { rejectEarlyTime, rejectOptionsAsData, rejectSecondArgument, rejectTimestampDelay } from './argument-checks.ts'
+import { rejectEarlyTime, rejectOptionsAsData, rejectTimestampDelay } from './argument-checks.ts'
 import type { TaskBackend, TaskDefinition, TaskRun } from './task-backend.ts'
 import { checkTaskKey, checkTaskName, MAX_DUE_TIME, newTaskKey } from './task-format.ts'
 
@@ -14,12 +14,12 @@ export interface TaskOptions {
   readonly background?: boolean | undefined
 }
 
-/** Options of {@link ActorTask.schedule}. Without `at` or `delay`, the task is due now. */
+/** Options of {@link ActorTask.schedule}. Without `at` or `delay`, the task is due now. An explicit `undefined` is refused. */
 export interface ScheduleOptions {
   /** When the task is due: a date, or milliseconds since 1970. */
-  readonly at?: Date | number | undefined
+  readonly at?: Date | number
   /** Milliseconds until the task is due. */
-  readonly delay?: number | undefined
+  readonly delay?: number
   /** Replaces the task that has this name and key, if there is one. At most 512 bytes. Default: a new, random key. */
   readonly key?: string | undefined
 }
@@ -85,6 +85,7 @@ export function defineTask<Data = void>(
       if (at !== undefined && delay !== undefined)
         throw new OptionError('delay', delay, 'no value, because `at` is set')
 
+      if ((at ?? delay) === undefined) rejectUndefinedTime(options)
       if (at !== undefined) rejectEarlyTime('at', at)
       if (delay !== undefined) rejectTimestampDelay(delay)
       if (given === undefined && run.length === 0) rejectOptionsAsData(name, data, run)
@@ -104,6 +105,14 @@ export function defineTask<Data = void>(
 /** @throws OptionError */
 export function tasksOf(actor: Actor): TaskBackend {
   return contextOf(instance<Actor>(actor, 'actor', 'an actor, such as `this`', (it) => it instanceof Actor)).tasks
+}
+
+/** A time that is present but undefined, as in `{ at: order.expiresAt }`, would make the task due immediately. */
+function rejectUndefinedTime(options: ScheduleOptions): void {
+  const name = ['at', 'delay'].find((it) => it in options)
+  if (name === undefined) return
+  const message = `${name}: undefined would run the task immediately. If that is intended, leave the option out`
+  throw new OptionError(name, undefined, '', message)
 }
 
 function checkTime(value: unknown, option: string): number {

@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
@@ -15,6 +16,7 @@ import {
   type Output,
   type SyncReply,
 } from '../protocol/connection-wire.ts'
+import type { Link, ObjectGraph } from '../records/object-graph.ts'
 import type { ActorRecord } from '../records/record.ts'
 import type { GatewayLinks, HostEnvironment } from '../runtime/environment.ts'
 import type { ActorProblems } from '../runtime/problems.ts'
@@ -28,6 +30,7 @@ import {
   snapshotMessage,
 } from './hosted-connection.ts'
 import { type FrameSource, Outlet, PendingFrames } from './outlet.ts'
+import { findSharedObjects, LINKS_KEY, linkSharedObjects } from './shared-objects.ts'
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'
@@ -44,6 +47,7 @@ interface Instance {
   readonly isStopped: boolean
   readonly running: Turn | undefined
   readonly turn: Turn | undefined
+  readonly state: { readonly graph: ObjectGraph } | undefined
   readonly storage: { section(letter: string): ActorStorage }
   runNext(turns: readonly Turn[]): void
 }
@@ -73,6 +77,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #touched = new Set<HostedConnection>()
   /** The connections whose data the actor has used. It may have kept a reference, so any turn can change them. */
   readonly #exposed = new Set<HostedConnection>()
+  /** The stored links between the state and the connections' data. */
+  #dataLinks: readonly Link[] = []
+  /** The state that those links were found in. */
+  #linkedState: ObjectGraph | undefined
   /** The connection whose hook is running. */
   #subject: HostedConnection | undefined
   /** The output of the running turn. */
@@ -113,7 +121,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // The instance's life
 
   async load(): Promise<void> {
-    for (const stored of (await this.#storage.list()).values()) {
+    const entries = await this.#storage.list()
+    this.#dataLinks = (entries.get(LINKS_KEY) ?? []) as readonly Link[]
+    entries.delete(LINKS_KEY)
+    for (const stored of entries.values()) {
       const connection = this.#add(stored as StoredConnection)
       connection.snapshot = connection.encode()
     }
@@ -122,6 +133,12 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     // Only a commit proves that these keys are not a later instance's, which would not match this one's state.
     this.#record.save()
     await this.#record.flush()
+  }
+
+  /** Makes the objects that the state and the connections had in common one object again. Called before any migration. */
+  linkData(state: unknown): void {
+    const linked = linkSharedObjects(this.#dataLinks, state, (id) => this.#connections.get(id)?.scan().root)
+    for (const [id, data] of linked) this.#connections.get(id)?.adopt(data)
   }
 
   /** An empty frame tells each gateway where the actor runs now. */
@@ -167,7 +184,9 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // The start and the end of a turn
 
   /** A failed turn must not undo what a timer has changed through `connection.data`, unless that cannot be stored. */
-  turnStarted(): void {
+  turnStarted({ isReadOnly }: Turn): void {
+    // Nor may a `readOnly` method be blamed for a change through a kept reference.
+    if (isReadOnly) for (const connection of this.#exposed) if (connection.hasChanged) this.#touched.add(connection)
     for (const connection of this.#touched) {
       try {
         this.#encode(connection)
@@ -181,8 +200,32 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE` */
   prepare(turn: Turn): void {
     if (turn.deletesActor) return this.#dropAll(turn)
-    for (const connection of this.#exposed) if (connection.checkData()) this.#touched.add(connection)
+    for (const connection of this.#exposed) {
+      if (!connection.checkData()) continue
+      turn.rejectIfReadOnly('change connection.data')
+      this.#touched.add(connection)
+    }
     for (const connection of this.#touched) this.#store(connection, turn)
+    this.#storeLinks(turn)
+  }
+
+  #storeLinks(turn: Turn): void {
+    const [previous, previousState] = [this.#dataLinks, this.#linkedState]
+    const state = this.#exposed.size + previous.length > 0 ? this.#activation.state?.graph : undefined
+    if (state === undefined || (state === previousState && this.#touched.size === 0)) return
+
+    const links = findSharedObjects(
+      state,
+      Array.from(this.#exposed, (connection) => [connection.id, connection.scan()] as const),
+    )
+    turn.addEffect({ rollBack: () => ([this.#dataLinks, this.#linkedState] = [previous, previousState]) })
+    this.#dataLinks = links
+    this.#linkedState = state
+    if (isDeepStrictEqual(links, previous)) return
+
+    turn.isUntracked = true
+    if (links.length === 0) this.#storage.delete(LINKS_KEY)
+    else this.#storage.put(LINKS_KEY, links)
   }
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
@@ -255,6 +298,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   close(connection: HostedConnection, status: CloseStatus): void {
     if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
     else if (connection.isOpen) {
+      this.#turn.rejectIfReadOnly('close a connection')
       this.#turn.addEffect({ rollBack: () => (connection.closing = null) })
       this.#touched.add(connection)
       connection.closing = status
@@ -267,6 +311,17 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (connection.isRemoved) return
     this.#touched.add(connection)
     this.#exposed.add(connection)
+  }
+
+  /** The data that the actor has used, apart from one connection's. */
+  *usedData(except?: HostedConnection): Generator<ObjectGraph> {
+    for (const connection of this.#exposed) if (connection !== except) yield connection.scan()
+  }
+
+  *valuesBeside(connection: HostedConnection): Generator<ObjectGraph> {
+    const { state } = this.#activation
+    if (state !== undefined) yield state.graph
+    yield* this.usedData(connection)
   }
 
   /** Outside a turn, output waits for the commits so far, like the items of a stream. */
@@ -419,6 +474,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     connection.isRemoved = true
     this.#connections.delete(connection.id)
     this.#exposed.delete(connection)
+    this.#linkedState = undefined
     if (--connection.outlet.size === 0) this.#outlets.delete(connection.outlet.channel)
   }
 

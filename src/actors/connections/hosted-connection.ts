@@ -7,8 +7,8 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { Connection, ConnectionMessage } from '../api/connection.ts'
 import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
-import { applyLinks, type Link } from '../records/object-graph.ts'
-import { lostWriteError, OwnedValue } from '../records/owned-value.ts'
+import { applyLinks, type Link, type ObjectGraph } from '../records/object-graph.ts'
+import { lostWriteError, OwnedValue, rejectGetter } from '../records/owned-value.ts'
 import { snapshotState } from '../records/snapshot.ts'
 import type { Outlet } from './outlet.ts'
 
@@ -33,6 +33,8 @@ export interface ConnectionOwner {
   close(connection: HostedConnection, status: CloseStatus): void
   /** The actor has used the connection's data, and may keep a reference to it. */
   touch(connection: HostedConnection): void
+  /** The state and the data of the other connections, which can share objects with this one's. */
+  valuesBeside(connection: HostedConnection): Iterable<ObjectGraph>
 }
 
 /** A connection on its actor's host. */
@@ -46,7 +48,7 @@ export class HostedConnection implements Connection {
   /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */
   snapshot: EncodedTerm | undefined
   readonly #owner: ConnectionOwner
-  readonly #data: OwnedValue
+  #data: OwnedValue
 
   static {
     // An assignment that finds no property ends at this prototype. Unlike `preventExtensions`, it can name the fix.
@@ -62,7 +64,7 @@ export class HostedConnection implements Connection {
     this.socket = socket
     this.closing = closing
     this.#owner = owner
-    this.#data = new OwnedValue(linked(data, rest[0]), owner.types)
+    this.#data = this.#own(linked(data, rest[0]))
   }
 
   get data(): unknown {
@@ -75,10 +77,25 @@ export class HostedConnection implements Connection {
     this.#data.value = data
   }
 
+  /** The data's objects as they are now. */
+  scan(): ObjectGraph {
+    return this.#data.scan()
+  }
+
+  /** Replaces the loaded data with its linked form. The snapshot stays, so any difference is stored by the next turn. */
+  adopt(data: unknown): void {
+    this.#data = this.#own(data)
+    this.#owner.touch(this)
+  }
+
   /** Whether the data may have changed since {@link HostedConnection.save}. @throws TsunagiError `ERR_ACTOR_STATE` */
   checkData(): boolean {
     const path = this.#data.findLostWrite()
     if (path !== undefined) throw lostWriteError('connection.data', path)
+    return this.hasChanged
+  }
+
+  get hasChanged(): boolean {
     return this.#data.mayDiffer()
   }
 
@@ -109,7 +126,9 @@ export class HostedConnection implements Connection {
   /** Returns the stored form, which is {@link HostedConnection.snapshot} if nothing has changed. @throws EncodeError */
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
-    const { root, links } = this.#data.scan()
+    const graph = this.#data.scan()
+    rejectGetter(graph, 'connection.data')
+    const { root, links } = graph
     const rest = links === undefined ? [] : [links]
     const stored: StoredConnection = [channel, this.socket, gateway, this.closing, root, ...rest]
     return snapshotState(stored, this.snapshot, this.#owner.types)
@@ -127,6 +146,10 @@ export class HostedConnection implements Connection {
       const [, , , , data, links] = decodeValue(bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
       return linked(data, links)
     })
+  }
+
+  #own(data: unknown): OwnedValue {
+    return new OwnedValue(data, this.#owner.types, () => this.#owner.valuesBeside(this))
   }
 }
 

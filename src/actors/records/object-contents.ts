@@ -19,7 +19,7 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
  */
 export type Kind = 'object' | 'list' | 'map' | 'set' | 'date' | 'bytes' | 'instance'
 
-/** Stands for a getter's value. The getter is not run, because it may throw or return something new each time. */
+/** Stands for a getter's value, so that the getter is refused without being run. */
 export const GETTER: unique symbol = Symbol('getter')
 
 /** Whether a value is an object that can change. */
@@ -135,17 +135,12 @@ export function setContents(object: object, kind: Kind, contents: readonly unkno
 }
 
 function setProperties(object: Record<string, Term>, contents: readonly unknown[]): void {
-  const descriptors = Object.getOwnPropertyDescriptors(object)
   // The order of the keys is a part of the value, so all keys from the first difference on are added again.
   const keys = Object.keys(object)
   const firstDifferent = keys.findIndex((key, i) => key !== contents[2 * i])
   if (firstDifferent >= 0) for (const key of keys.slice(firstDifferent)) delete object[key]
 
-  for (let i = 0; i < contents.length; i += 2) {
-    const [key, value] = [contents[i] as string, contents[i + 1]]
-    if (value === GETTER) Object.defineProperty(object, key, descriptors[key] as PropertyDescriptor)
-    else setProperty(object, key, value as Term)
-  }
+  for (let i = 0; i < contents.length; i += 2) setProperty(object, contents[i] as string, contents[i + 1] as Term)
 }
 
 const hasOwn = Object.prototype.hasOwnProperty

@@ -8,7 +8,7 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { contentsOf, GETTER, hasContents, isMutable, type Kind, kindOf, setContents } from './object-contents.ts'
 
 /** A property's name or, in a list, a `Map` or a `Set`, a position in its contents. */
-type Step = string | number
+export type Step = string | number
 
 /** Two paths from the root: the first place of an object, and another one. This is a stored format. */
 export type Link = readonly [first: readonly Step[], other: readonly Step[]]
@@ -29,14 +29,14 @@ export class ObjectGraph {
   readonly parts: readonly Part[]
   /** Undefined if no object is in two places. */
   readonly links: readonly Link[] | undefined
-  /** A getter's result is encoded, and can change although no object does. */
-  readonly hasGetters: boolean
+  /** The path of the first getter, if there is one. */
+  readonly getter: string | undefined
 
-  constructor(root: unknown, parts: readonly Part[], links: readonly Link[] | undefined, hasGetters: boolean) {
+  constructor(root: unknown, parts: readonly Part[], links: readonly Link[] | undefined, getter: string | undefined) {
     this.root = root
     this.parts = parts
     this.links = links
-    this.hasGetters = hasGetters
+    this.getter = getter
   }
 
   /**
@@ -53,10 +53,10 @@ export class ObjectGraph {
     for (const part of earlier) known.set(part.object, part)
     const found = new Map<object, Part>()
     let links: Link[] | undefined
-    let hasGetters = false
+    let getter: string | undefined
 
     const visit = (object: unknown, parent: Part | undefined, step: Step): void => {
-      hasGetters ||= object === GETTER
+      if (object === GETTER) getter ??= `${describePath(parent as Part)}.${step}`
       if (!isMutable(object) || skipped?.has(object)) return
       const first = found.get(object)
       if (first === undefined) {
@@ -79,7 +79,7 @@ export class ObjectGraph {
         for (let i = 1; i < contents.length; i += 2) visit(contents[i], part, contents[i - 1] as Step)
       else for (let i = 0; i < contents.length; i++) visit(contents[i], part, i)
     }
-    return new ObjectGraph(root, [...found.values()], links, hasGetters)
+    return new ObjectGraph(root, [...found.values()], links, getter)
   }
 
   /** Returns the graph that `root` has now, which is this one if nothing has changed. */
@@ -95,7 +95,7 @@ export class ObjectGraph {
       parts ??= this.parts.slice()
       parts[i] = { ...part, contents }
     }
-    return parts === undefined ? this : new ObjectGraph(root, parts, this.links, this.hasGetters)
+    return parts === undefined ? this : new ObjectGraph(root, parts, this.links, this.getter)
   }
 
   /**
@@ -138,7 +138,7 @@ function hasSameShape({ kind, contents: before }: Part, after: readonly unknown[
   )
 }
 
-function pathOf(part: Part): Step[] {
+export function pathOf(part: Part): Step[] {
   const steps: Step[] = []
   for (let at = part; at.parent !== undefined; at = at.parent) steps.push(at.step)
   return steps.reverse()

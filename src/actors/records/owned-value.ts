@@ -1,5 +1,6 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
+import { EncodeError } from '../../erlang/term/errors.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { contentsOf, isMutable, kindOf, lengthBeforeHole, setContents } from './object-contents.ts'
 import { describePath, hasChanged, ObjectGraph, type Part } from './object-graph.ts'
@@ -21,6 +22,7 @@ export class OwnedValue {
   /** What a rollback returns to. */
   #saved: ObjectGraph
   readonly #types: TypeRegistry | undefined
+  readonly #siblings: () => Iterable<ObjectGraph>
   /** The old copies that a field initializer can refer to. They are watched for as long as the instance lives. */
   #initial = NO_PARTS
   /** The other old copies, since the last turn that assigned a value. */
@@ -28,8 +30,12 @@ export class OwnedValue {
   /** The objects that an assignment need not copy. Set by a turn's first assignment, and cleared when the turn ends. */
   #own: Set<object> | undefined
 
-  /** @param value nothing else may refer to its objects */
-  constructor(value: unknown, types: TypeRegistry | undefined) {
+  /**
+   * @param value only the actor may refer to its objects
+   * @param siblings returns the actor's other values, which can share objects with this one
+   */
+  constructor(value: unknown, types: TypeRegistry | undefined, siblings: () => Iterable<ObjectGraph>) {
+    this.#siblings = siblings
     this.#value = value
     this.#types = types
     this.#saved = ObjectGraph.of(value, types)
@@ -39,7 +45,7 @@ export class OwnedValue {
     return this.#value
   }
 
-  /** The value's own objects are not copied, so that references to them survive `state = { ...state, done: true }`. */
+  /** The actor's own objects are not copied, so that references to them survive `state = { ...state, done: true }`. */
   set value(value: unknown) {
     if (!isMutable(value) || value === this.#value) {
       this.#value = value
@@ -47,7 +53,8 @@ export class OwnedValue {
     }
 
     const earlier = this.#own === undefined ? NO_PARTS : this.#replaced
-    this.#own ??= new Set([...this.#saved.parts, ...this.scan().parts].map(({ object }) => object))
+    this.#own ??= new Set(this.#saved.parts.map(({ object }) => object))
+    for (const object of this.#liveObjects()) this.#own.add(object)
     const originals = ObjectGraph.of(value, this.#types, this.#own).parts
     this.#value = copyValue(value, this.#types, this.#own)
 
@@ -70,7 +77,7 @@ export class OwnedValue {
 
   /** Whether the value may encode differently than when it was saved. */
   mayDiffer(graph = this.scan()): boolean {
-    return graph !== this.#saved || graph.hasGetters
+    return graph !== this.#saved
   }
 
   /** Ends a successful turn. */
@@ -94,7 +101,7 @@ export class OwnedValue {
     try {
       this.#value = this.#saved.restore(this.#types)
     } catch {
-      // The turn has frozen an object, or has deleted a getter.
+      // The turn has frozen an object, or has turned a property into a getter.
       this.#value = decode()
     }
     this.#saved = this.scan()
@@ -109,12 +116,16 @@ export class OwnedValue {
   findLostWrite(): string | undefined {
     if (!this.#hasWrite(this.#initial) && !this.#hasWrite(this.#replaced)) return undefined
 
-    const live = new Set(this.scan().parts.map(({ object }) => object))
+    const live = new Set(this.#liveObjects())
     const isOld = ({ object }: Part): boolean => !live.has(object)
     const lost = [...this.#initial, ...this.#replaced].find((part) => isOld(part) && this.#isWritten(part))
     this.#initial = this.#initial.filter(isOld).map((part) => this.#refreshed(part))
     this.#replaced = this.#replaced.filter(isOld).map((part) => this.#refreshed(part))
     return lost && describePath(lost)
+  }
+
+  *#liveObjects(): Generator<object> {
+    for (const { parts } of [this.scan(), ...this.#siblings()]) for (const { object } of parts) yield object
   }
 
   #hasWrite(parts: readonly Part[]): boolean {
@@ -137,6 +148,25 @@ export function lostWriteError(name: string, path: string): TsunagiError {
   const problem = `a write went to an old copy of ${name}${path}, so it cannot be stored`
   const advice = `Edit ${name} itself: not an object that you assigned to it, nor a part that a field initializer has kept`
   return new TsunagiError('ERR_ACTOR_STATE', `${problem}. ${advice}`)
+}
+
+/** Only a getter's result could be stored, so it would be a constant after a restart. @throws EncodeError */
+export function rejectGetter({ getter }: ObjectGraph, name: string): void {
+  if (getter === undefined) return
+  const problem = `${name}${getter} is a getter, which would become a constant when the actor restarts`
+  throw new EncodeError(`${problem}. Move it to the actor's class, or store its result`)
+}
+
+/** Like {@link copyValue}, but also replaces the foreign objects that have been put into the `own` ones. */
+export function adoptValue(root: unknown, types: TypeRegistry | undefined, own: Set<object>): unknown {
+  const kept = ObjectGraph.of(root, types).parts.filter(({ object, kind }) => own.has(object) && kind !== 'instance')
+  // One call copies them all, so that an object in two places stays one.
+  const [result, ...copies] = copyValue([root, ...kept.map(({ contents }) => [...contents])], types, own) as unknown[][]
+  for (const [i, { object, kind, contents }] of kept.entries()) {
+    const copy = copies[i] as unknown[]
+    if (copy.some((item, at) => !Object.is(item, contents[at]))) setContents(object, kind, copy)
+  }
+  return result
 }
 
 /**
@@ -176,7 +206,7 @@ export function copyValue(root: unknown, types: TypeRegistry | undefined, own?: 
     }
   }
 
-  /** Getters stay getters, and symbols are kept, because they carry the label of an Ecto record. */
+  /** Getters stay getters, so that they are refused. Symbols are kept, because they carry the label of an Ecto record. */
   function copyProperties(original: object, result: object): object {
     for (const key of Reflect.ownKeys(original)) {
       const descriptor = Object.getOwnPropertyDescriptor(original, key) as PropertyDescriptor

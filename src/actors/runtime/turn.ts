@@ -81,7 +81,7 @@ export abstract class Turn implements CommitWaiter {
   queuedBy: BackgroundRun | undefined
   /** The method is known to be slow, and the event loop has not advanced since it started. */
   isBlocking = false
-  /** The turn runs a `readOnly` method on a state without pending changes, so it fails if it makes any. */
+  /** The turn runs a `readOnly` method, so it fails if it changes anything that is stored. */
   isReadOnly = false
   /** A function that the turn has called, and whose result may need a later turn. */
   mayAwait: 'runExclusive' | 'waitForState' | undefined
@@ -120,6 +120,12 @@ export abstract class Turn implements CommitWaiter {
     const delay = `${this.label}() has been running for ${Math.round((now - this.startedAt) / 100) / 10} s`
     if (this.mayAwait === undefined) return delay
     return `${delay}, and may be waiting for its own ${this.mayAwait}(), which cannot finish before the method does`
+  }
+
+  /** Must be called before the actor's code changes anything but its state. @throws TsunagiError `ERR_UNSUPPORTED` */
+  rejectIfReadOnly(change: string): void {
+    if (!this.isReadOnly) return
+    throw new TsunagiError('ERR_UNSUPPORTED', `${this.label}() cannot ${change}. Remove the method from readOnly`)
   }
 
   /** Effects are kept and committed in order, and rolled back in reverse order. */

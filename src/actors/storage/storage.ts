@@ -55,6 +55,8 @@ export class HostedStorage implements StorageBackend, TurnEffect {
       const message = `the storage of ${address} can change only while a method or a hook runs`
       throw new TsunagiError('ERR_UNSUPPORTED', `${message}: use runExclusive() in timers, streams and background work`)
     }
+    // Once the method has returned, the host stores what other code has changed in the connections.
+    if (!turn.isFinished) turn.rejectIfReadOnly('write to the storage')
 
     const writes = this.#writes ?? new WriteBuffer()
     const { actorWriteBytes } = this.#environment.limits

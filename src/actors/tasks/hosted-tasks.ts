@@ -206,6 +206,7 @@ export class HostedTasks implements TaskBackend {
       const message = `the tasks of ${address} can change only while a method or a hook runs`
       throw new TsunagiError('ERR_UNSUPPORTED', `${message}: use runExclusive() in timers, streams and background work`)
     }
+    turn.rejectIfReadOnly('schedule or cancel a task')
 
     if (this.#changes === undefined) {
       this.#changes = new Map()

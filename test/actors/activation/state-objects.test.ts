@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { Actor } from '../../../src/index.ts'
+import { defineTask, StorageActor } from '../../../src/index.ts'
 import { startHosts } from '../hosts.ts'
 
 const LOST = { code: 'ERR_ACTOR_STATE' }
@@ -14,10 +14,12 @@ const types = { Money: { is: (it) => it instanceof Money, encode: (it) => it.cen
 /** Hosts a class whose methods run whatever the test passes to `run` or `read`. */
 async function startScripted(initial, options = {}) {
   let script: (actor) => unknown
-  class Scripted extends Actor {
+  class Scripted extends StorageActor {
     static readOnly = ['read']
     state = initial()
     initial = this.state
+    task = defineTask(this, 'task', (_data) => {})
+    onAlarm() {}
     run() {
       return script(this)
     }
@@ -64,17 +66,22 @@ describe('a shared constant', () => {
     expect(constant).toEqual(defaults())
   })
 
-  it.for(['default', 'migration'])('is copied if a new %s adds it to a stored state', async (way) => {
-    const [constant, added] = [defaults(), {}]
-    const migrate = { Scripted: (state) => ({ ...(way === 'migration' && constant), ...state }) }
-    const { restart, run } = await startScripted(() => ({ ...added }), { migrate })
-    await run(({ state }) => Object.assign(state, { stored: true }))
-    await restart()
-    if (way === 'default') Object.assign(added, constant)
+  it.for(['default', 'migration', 'migration in place'])(
+    'is copied if a new %s adds it to a stored state',
+    async (way) => {
+      const [constant, added] = [defaults(), {}]
+      const inPlace = (state) => Object.assign(state, constant)
+      const copying = (state) => ({ ...(way === 'migration' && constant), ...state })
+      const migrate = { Scripted: way === 'migration in place' ? inPlace : copying }
+      const { restart, run } = await startScripted(() => ({ ...added }), { migrate })
+      await run(({ state }) => Object.assign(state, { stored: true }))
+      await restart()
+      if (way === 'default') Object.assign(added, constant)
 
-    expect(await run(shop)).toEqual([1, 1, 1, 1])
-    expect(constant).toEqual(defaults())
-  })
+      expect(await run(shop)).toEqual([1, 1, 1, 1])
+      expect(constant).toEqual(defaults())
+    },
+  )
 })
 
 describe('a write through a kept reference', () => {
@@ -142,9 +149,6 @@ describe('a rollback restores', () => {
     at: new Date(0),
     bytes: Buffer.from('ab'),
     paid: new Money(1),
-    get total() {
-      return this.first + 1
-    },
   })
 
   it.for(
@@ -163,6 +167,7 @@ describe('a rollback restores', () => {
       'a replaced state': (actor) => (actor.state = null),
       'an object that the turn has frozen': ({ state }) => Object.freeze(Object.assign(state, { first: 2 })),
       'a list that has become sparse': ({ state }) => (state.list[4e9] = 1),
+      'a property that has become a getter': ({ state }) => Object.defineProperty(state, 'first', { get: () => 2 }),
       'a cycle': ({ state }) => state.list.push(state),
     }),
   )('%s', async ([, change]) => {
@@ -214,7 +219,55 @@ describe('an object in several places of the state', () => {
   })
 })
 
+describe('a getter in the state', () => {
+  const withGetter = () => ({
+    get total() {
+      return 1
+    },
+  })
+
+  it('fails the method that adds it', async () => {
+    const { run } = await startScripted(() => ({}))
+    await expect(run(({ state }) => (state.cart = withGetter()))).rejects.toThrow('this.state.cart.total is a getter')
+    await expect(run((actor) => (actor.state = withGetter()))).rejects.toThrow('this.state.total is a getter')
+    expect(await run(({ state }) => state)).toEqual({})
+  })
+
+  it('is refused in the initial state, even if a state is stored', async () => {
+    let initial = () => ({})
+    const { restart, run } = await startScripted(() => initial())
+    await run(({ state }) => (state.total = 5))
+    await restart()
+    initial = withGetter
+    for (const id of 'ab') await expect(run(() => {}, id)).rejects.toThrow('this.state.total is a getter')
+  })
+})
+
+it('a task is refused if its time is undefined, unless it has the other kind of time', async () => {
+  const { run } = await startScripted(() => ({}))
+  for (const options of [{ at: undefined }, { delay: undefined, key: 'k' }]) {
+    await expect(run(({ task }) => task.schedule(1, options))).rejects.toThrow('undefined would run the task')
+  }
+  expect(await run(({ task }) => task.schedule(1, { at: undefined, delay: 60_000, key: 'k' }))).toBe('k')
+})
+
 describe('a readOnly method', () => {
+  it.for(
+    Object.entries({
+      'storage.put': (actor) => actor.storage.put('k', 2),
+      'storage.delete': (actor) => actor.storage.delete('k'),
+      setAlarm: (actor) => actor.setAlarm(Date.now() + 60_000),
+      deleteSelf: (actor) => actor.deleteSelf(),
+      schedule: (actor) => actor.task.schedule(1),
+      cancel: (actor) => actor.task.cancel('k'),
+    }),
+  )('fails if it calls %s', async ([, change]) => {
+    const { read, run } = await startScripted(() => ({}))
+    await run((actor) => actor.storage.put('k', 1))
+    await expect(read(change)).rejects.toThrow('Remove the method from readOnly')
+    expect(await read(async (actor) => [await actor.storage.get('k'), actor.alarm])).toEqual([1, null])
+  })
+
   it('fails if it changes the state, which is rolled back', async () => {
     const { read } = await startScripted(() => ({ items: ['b', 'a'] }))
     await expect(read(({ state }) => state.items.sort())).rejects.toThrow('remove the method from readOnly')

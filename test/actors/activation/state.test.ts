@@ -87,10 +87,13 @@ it('rejects a migration that returns a promise', () => {
 
 it('looks for a change outside a turn only in sampled checks, and in the last one', () => {
   const { actor, problems, state } = actorState()
-  expect(state.checkBetweenTurns(1, false)).toBe(false)
+  state.checkBetweenTurns(1, false)
   actor.state.text = 'changed'
-  expect([state.checkBetweenTurns(0, false), problems.warnOnce.mock.calls]).toEqual([false, []])
-  expect([state.checkBetweenTurns(1, false), state.checkBetweenTurns(0, true)]).toEqual([true, true])
+  state.checkBetweenTurns(0, false)
+  expect(problems.warnOnce.mock.calls).toEqual([])
+
+  state.checkBetweenTurns(1, false)
+  state.checkBetweenTurns(0, true)
   expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(['outside', 'outside'])
 })
 

@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { HostedConnection, snapshotMessage } from '../../../src/actors/connections/hosted-connection.ts'
 
 function connect() {
-  const owner = { close: vi.fn(), touch: vi.fn() }
+  const owner = { close: vi.fn(), touch: vi.fn(), valuesBeside: () => [] }
   const outlet = { channel: 'c', gateway: ['a@host', 1] } as const
   const data = { tags: ['stored'] }
   const connection = new HostedConnection(owner as never, outlet as never, ['c', 1, outlet.gateway, null, data])
