@@ -196,7 +196,7 @@ describe('the values of a store', () => {
     await store.namespace('users').put('1', 'ada')
     const cleared = store.clear()
     await store.putMany([['k2400', 'written'], ['new', 1]]) // biome-ignore format: one line
-    expect(await cleared).toBe(2499)
+    expect(await cleared).toBe(2500)
     expect([...store.keys()]).toEqual(['k2400', 'new'])
     expect(store.namespace('users').peek('1')).toBe('ada')
     expect(await store.deleteMany(['new', 'other'])).toBe(1)

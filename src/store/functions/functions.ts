@@ -1,5 +1,5 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
-import { getOrAdd } from '../../base/maps.ts'
+import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
@@ -52,6 +52,9 @@ export interface DefineOptions {
 /** The maximum number of attempts to define a versioned function while other nodes are defining it concurrently. */
 const MAX_DEFINE_ATTEMPTS = 20
 
+/** Bounds the memory of a program that generates a new source for each call. */
+const MAX_SOURCES_PER_NAME = 100
+
 /** The default time to wait for another node's definition to arrive. */
 const DEFINITION_TIMEOUT_MS = 10_000
 
@@ -74,8 +77,8 @@ export class Functions {
   #awaitsDirectory = false
   /** Promises that resolve on the next change to each key. */
   readonly #changes = new Map<string, Deferred<void>>()
-  /** What the factories of `call` have returned, by the function's name and then by the factory's source. */
-  readonly #made = new Map<string, Map<string, Promise<FunctionDefinition>>>()
+  /** The checked functions of `call`, by name and then by source. */
+  readonly #made = new Map<string, Map<string, FunctionDefinition>>()
 
   /** Use `store.functions`. */
   constructor(options: FunctionOptions | undefined, context: FunctionContext) {
@@ -111,8 +114,8 @@ export class Functions {
 
   /**
    * Runs the function that `make` returns on this node. If the name is not defined yet, that function is defined on all
-   * nodes first. An existing definition is never replaced, and never runs instead of the caller's function. `make` is
-   * called once per process. `timeout` applies to the definition, and then to the run. Prefer the shorter `store.call`,
+   * nodes first. An existing definition is never replaced, and never runs instead of the caller's function. `make`
+   * runs on every call. `timeout` applies to the definition, and then to the run. Prefer the shorter `store.call`,
    * which does the same.
    *
    * @throws the same errors as {@link define} and {@link run}
@@ -134,18 +137,19 @@ export class Functions {
     return (await this.#library.runOwn(own, args, options)) as Awaited<R>
   }
 
-  /** A factory may be costly, and is usually a new closure at every call, so it is recognized by its source. */
-  #make(name: string, make: () => unknown): Promise<FunctionDefinition> {
+  /** Only its result tells what a factory makes, because it may be a closure such as `() => fn`. */
+  async #make(name: string, make: () => unknown): Promise<FunctionDefinition> {
     this.#assertEnabled(name)
     if (typeof make !== 'function') throw new OptionError('make', make, 'a function that returns the function to run')
 
-    const made = getOrAdd(this.#made, name, () => new Map<string, Promise<FunctionDefinition>>())
-    const factory = String(make)
-    return getOrAdd(made, factory, () => {
-      const definition = (async () => this.#definition(name, (await make()) as Distributable | string))()
-      definition.catch(() => made.delete(factory))
-      return definition
-    })
+    const given = (await make()) as Distributable | string
+    if (typeof given !== 'string' && typeof given !== 'function') return this.#definition(name, given)
+
+    const source = typeof given === 'string' ? given : Function.prototype.toString.call(given)
+    const made = getOrAdd(this.#made, name, () => new Map<string, FunctionDefinition>())
+    const definition = made.get(source) ?? (await this.#definition(name, given))
+    setLatest(made, source, definition, MAX_SOURCES_PER_NAME)
+    return definition
   }
 
   /**

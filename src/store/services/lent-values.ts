@@ -13,9 +13,14 @@ interface Loan {
 /**
  * The objects that one call has read from a service's state. The call gets the same object for each read of a key, and
  * the objects that it has edited are stored when it succeeds.
+ *
+ * Any other object that the call sets is copied, and must not change afterward. Such an edit may be meant for the state,
+ * as after creating a missing cart, or must stay out of it, as in removing a password for the reply. So the call fails.
  */
 export class LentValues {
   readonly #loans = new Map<string, Loan>()
+  /** The objects that `set` has copied, with their encodings at that time, without the version byte. */
+  readonly #copied = new Map<string, readonly [value: Term, encoded: Uint8Array]>()
   readonly #terms: TermOptions
   readonly #store: (key: string, value: Term) => void
 
@@ -43,16 +48,29 @@ export class LentValues {
     if (loan !== undefined) loan.isOutdated = true
   }
 
-  /** Must be called after the call itself has set a key. If it has set the lent object, further edits still count. */
-  replaced(key: string, value: unknown): void {
-    const loan = this.#loans.get(key)
-    if (loan === undefined) return
-    if (loan.value === value) this.add(key, loan.value)
-    else this.#loans.delete(key)
+  /** Must be called after the call itself has set a key to an object. If that is the lent object, further edits still count. */
+  replaced(key: string, value: Term, encoded: Uint8Array): void {
+    const isLent = this.#loans.get(key)?.value === value
+    this.forget(key)
+    if (isLent) this.add(key, value)
+    else this.#copied.set(key, [value, encoded])
   }
 
-  /** @throws TsunagiError `ERR_VERSION` if an edit would overwrite a newer value; whatever `state.set` throws */
+  /** Must be called after the call itself has deleted a key, or has set it to a primitive value. */
+  forget(key: string): void {
+    this.#loans.delete(key)
+    this.#copied.delete(key)
+  }
+
+  /**
+   * @throws TsunagiError `ERR_VERSION` if an edit would overwrite a newer value, `ERR_UNSUPPORTED` if a copied object has
+   *   changed; whatever `state.set` throws
+   */
   storeEdits(): void {
+    for (const [key, [value, encoded]] of this.#copied) {
+      if (!encodeValue(value, this.#terms, false).subarray(1).equals(encoded)) throw lateEdit(key)
+    }
+
     const edited = [...this.#loans].filter(([, loan]) => this.#isEdited(loan))
     this.#loans.clear()
     for (const [key, { value, isOutdated }] of edited) {
@@ -69,4 +87,10 @@ export class LentValues {
 function conflict(key: string): TsunagiError {
   const problem = `the handler has edited the value of ${JSON.stringify(key)}, which other code has written meanwhile`
   return new TsunagiError('ERR_VERSION', `${problem}: get, edit and set the value without an await in between`)
+}
+
+function lateEdit(key: string): TsunagiError {
+  const problem = `the handler has edited an object after state.set(${JSON.stringify(key)}, …) had stored a copy of it`
+  const fix = 'To store the edit, call set() after it. To leave it out, pass set() a copy'
+  return new TsunagiError('ERR_UNSUPPORTED', `${problem}. ${fix}`)
 }

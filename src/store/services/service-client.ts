@@ -12,6 +12,7 @@ import { type Pid, type Sendable, type Term, tuple } from '../../erlang/term/ind
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { Roles } from '../locks/roles.ts'
+import { PendingWrites, SERVICE_CALL_WEIGHT } from '../values/pending-writes.ts'
 import type { ServiceReply } from './call-processor.ts'
 import { ServiceCaller, type SizedCall } from './caller.ts'
 import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
@@ -34,6 +35,7 @@ export class ServiceClient {
   readonly #caller: ServiceCaller<Pid>
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
+  readonly #pending = new PendingWrites('service calls', 'Await earlier calls first')
   #closed: TsunagiError | undefined
   /** The most recently started instance that this node knows of. */
   #instance: Pid | undefined
@@ -94,11 +96,20 @@ export class ServiceClient {
    * repeated.
    *
    * @throws TsunagiError `ERR_SERVICE` with the message of the handler's error, `ERR_TIMEOUT` after `timeout` ms
-   *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message,
-   *   `ERR_LINK_FULL`, `ERR_CLOSED`, `ERR_UNSUPPORTED` if a handler of this service waits for the call; the signal's
+   *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message or
+   *   too many calls are pending, `ERR_LINK_FULL`, `ERR_CLOSED`, `ERR_UNSUPPORTED` if a handler of this service waits for the call; the signal's
    *   reason; EncodeError
    */
-  async call<Reply extends Sendable = Term>(request: Sendable, options: WaitOptions = {}): Promise<Reply> {
+  call<Reply extends Sendable = Term>(request: Sendable, options: WaitOptions = {}): Promise<Reply> {
+    try {
+      // The promise is derived, so that a rejection that nobody handles is still reported.
+      return this.#pending.track(() => this.#call<Reply>(request, options), SERVICE_CALL_WEIGHT).then()
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  async #call<Reply>(request: Sendable, options: WaitOptions): Promise<Reply> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
     options.signal?.throwIfAborted()
     if (this.#closed !== undefined) throw this.#closed

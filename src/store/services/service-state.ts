@@ -1,4 +1,6 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { rejectArgument, rejectSecondArgument } from '../../base/options.ts'
+import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { decode, encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { isInternal } from '../engine/service-keys.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
@@ -10,6 +12,7 @@ import type { Transaction } from './transaction.ts'
 
 /** On a full store, a value may still grow to this size, so that counters keep working. */
 const SMALL_VALUE_BYTES = 16
+const FILTER_ADVICE = 'It lists every key, so filter the keys with key.startsWith(prefix)'
 
 /** What the store imposes on a {@link ServiceState}. */
 interface StateLimits {
@@ -24,7 +27,8 @@ interface StateLimits {
  * before any reply that could depend on it is sent.
  *
  * A handler can edit the objects that it has read, and they are stored when it succeeds. Code outside a call, such as a
- * timer, reads copies and has to `set` them. `set` always stores a copy of its argument.
+ * timer, reads copies and has to `set` them. `set` stores a copy of any other object, so a handler fails if it edits
+ * that object without setting it again.
  */
 export class ServiceState {
   readonly #draft: Draft
@@ -65,13 +69,17 @@ export class ServiceState {
   }
 
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
-  get<T extends Sendable = Term>(key: Key): T | undefined {
+  get<T extends Sendable = Term>(key: Key): T | undefined
+  get<T extends Sendable = Term>(key: Key, ...rest: unknown[]): T | undefined {
+    rejectSecondArgument(rest, 'state.get()', 'For a default value, write state.get(key) ?? fallback')
     const text = keyText('', key)
     return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
   }
 
   /** Whether the key has a value. */
-  has(key: Key): boolean {
+  has(key: Key): boolean
+  has(key: Key, ...rest: unknown[]): boolean {
+    rejectSecondArgument(rest, 'state.has()', 'Call it once for each key')
     return this.#draft.has(keyText('', key))
   }
 
@@ -84,9 +92,8 @@ export class ServiceState {
    *   changes of one call exceed 63 MiB, or if the store is full and the value is new or larger. The state is then unchanged
    */
   set(key: Key, value: Sendable): this
-  set(key: Key, value: Sendable, lifetime?: number | { readonly ttl?: unknown }): this {
-    const ttl = typeof lifetime === 'number' ? lifetime : lifetime?.ttl
-    if (ttl !== undefined) throw new OptionError('ttl', ttl, "no TTL, because a service's state cannot expire")
+  set(key: Key, value: Sendable, ignored?: unknown): this {
+    rejectArgument(ignored, 'state.set()', "A service's state cannot expire, and its writes take no options")
 
     const text = keyText('', key)
     // A character takes at most three bytes, and counting them is slow.
@@ -97,14 +104,19 @@ export class ServiceState {
     const full = value === undefined ? undefined : this.#limits?.full(this.#call)
     if (full !== undefined && this.#grows(text, value)) throw new TsunagiError('ERR_LIMIT', full)
 
+    let encoded: Uint8Array | undefined
     if (value === undefined) this.#draft.set(text, undefined, 0, this.#call)
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
       this.#draft.set(text, value, Buffer.byteLength(value), this.#call)
     } else {
       const snapshot = takeSnapshot(value as Term, this.#terms)
       this.#draft.set(text, snapshot, snapshotSize(snapshot), this.#call)
+      if (typeof value === 'object' && value !== null) encoded = (snapshot as unknown as EncodedTerm).bytes
     }
-    this.#reader?.lent?.replaced(text, value)
+
+    const call = this.#reader
+    if (call !== undefined && encoded !== undefined) this.#lentTo(call).replaced(text, value as Term, encoded)
+    else call?.lent?.forget(text)
     this.#changed()
     return this
   }
@@ -118,12 +130,13 @@ export class ServiceState {
   /** Remembers an object that a call has read, so that its edits can be stored. */
   #lend(key: string, value: Term): Term {
     const call = typeof value === 'object' && value !== null ? this.#reader : undefined
-    if (call === undefined) return value
-
-    const store = (edited: string, result: Term): unknown => this.viewFor(call).set(edited, result)
-    const lent = call.lent ?? this.#draft.lendTo(call, new LentValues(this.#terms, store))
-    lent.add(key, value)
+    if (call !== undefined) this.#lentTo(call).add(key, value)
     return value
+  }
+
+  #lentTo(call: Transaction): LentValues {
+    const store = (edited: string, result: Term): unknown => this.viewFor(call).set(edited, result)
+    return call.lent ?? this.#draft.lendTo(call, new LentValues(this.#terms, store))
   }
 
   #grows(key: string, value: Sendable): boolean {
@@ -132,20 +145,26 @@ export class ServiceState {
   }
 
   /** Deletes a key and returns whether it had a value. */
-  delete(key: Key): boolean {
+  delete(key: Key): boolean
+  delete(key: Key, ...rest: unknown[]): boolean {
+    rejectSecondArgument(rest, 'state.delete()', 'Call it once for each key')
     const existed = this.has(key)
     if (existed) this.set(key, undefined)
     return existed
   }
 
   /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
-  *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
+  entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined>
+  *entries<T extends Sendable = Term>(ignored?: unknown): Generator<[key: string, value: T], void, undefined> {
+    rejectArgument(ignored, 'state.entries()', FILTER_ADVICE)
     for (const [key, value] of this.#entries())
       yield [key, (this.#reader?.lent?.get(key) ?? this.#lend(key, value)) as T]
   }
 
   /** Iterates over all keys. */
-  *keys(): Generator<string, void, undefined> {
+  keys(): Generator<string, void, undefined>
+  *keys(ignored?: unknown): Generator<string, void, undefined> {
+    rejectArgument(ignored, 'state.keys()', FILTER_ADVICE)
     for (const [key] of this.#entries()) yield key
   }
 

@@ -1,3 +1,4 @@
+import { integer, rejectUnknownOptions, string } from '../../base/options.ts'
 import { yieldToEventLoop } from '../../base/timers.ts'
 import type { Entry } from '../engine/engine.ts'
 import { keyWithin } from '../engine/namespace-keys.ts'
@@ -44,6 +45,7 @@ const KEYS_PER_SLICE = 5000
  * comes first. A long search yields to the event loop between slices.
  */
 export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
+  checkOptions(options)
   const { filter } = options
   if (!core.gate.isOpen) await core.gate.wait({})
   if (core.remote !== undefined) {
@@ -59,6 +61,16 @@ export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): P
     if (++scanned % KEYS_PER_SLICE === 0) await yieldToEventLoop()
   }
   return search.page
+}
+
+function checkOptions(options: KeyPageOptions): void {
+  rejectUnknownOptions(options, ['filter', 'after', 'limit', 'scan'])
+  // An empty string is a valid filter and a valid position.
+  for (const name of ['filter', 'after'] as const) if ((options[name] ?? '') !== '') string(options[name], name)
+  for (const name of ['limit', 'scan'] as const) {
+    const count = options[name] ?? 0
+    if (count !== Number.POSITIVE_INFINITY) integer(0, Number.MAX_SAFE_INTEGER)(count, name)
+  }
 }
 
 type Match = readonly [key: string, entry: Entry]

@@ -153,8 +153,6 @@ export class StoreCore {
     failed: 0,
     evicted: 0,
   }
-  /** For each running `clear`, the keys that this node has put since it was called. */
-  readonly clears = new Set<Set<string>>()
   readonly pendingWrites = new PendingWrites()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()

@@ -3,6 +3,7 @@ import type { Command, Entry, Lease, Put, SubmitOptions } from '../engine/engine
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { readSnapshot } from '../engine/value-snapshot.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
+import { Clears } from './clear.ts'
 import { awaitConflictingWrite, isSameVersion } from './conditional-writes.ts'
 import { HeldWrites } from './held-writes.ts'
 import { KeyOrder } from './key-order.ts'
@@ -36,7 +37,8 @@ const TURN_PREFIX = '\0update\0'
 export class Updates {
   /** Puts the store's other writes in order with its updates. */
   readonly writes: HeldWrites
-  readonly order = new KeyOrder()
+  readonly clears: Clears
+  readonly #order = new KeyOrder()
   readonly #core: StoreCore
   readonly #host: UpdateHost
   /** For each key that is being updated, the updates that are waiting only for other updates. */
@@ -48,11 +50,12 @@ export class Updates {
   constructor(core: StoreCore, warn: (data: object, message: string) => void) {
     this.#core = core
     this.#warn = warn
-    this.writes = new HeldWrites(core, this.order, this.#functions)
+    this.writes = new HeldWrites(core, this.#order, this.#functions)
+    this.clears = new Clears(core, this.#order, this.writes)
     this.#host = {
       core,
       start: (update) => this.#enqueue(update),
-      settled: (update) => this.order.finish(update),
+      settled: (update) => this.#order.finish(update),
     }
   }
 
@@ -68,7 +71,7 @@ export class Updates {
       if (!(timeout >= 0)) throw new OptionError('timeout', timeout, 'milliseconds')
       this.#functions.rejectOwnKey(request.key)
 
-      this.order.add(new Update(this.#host, request, options, resolve, reject))
+      this.#order.add(new Update(this.#host, request, options, resolve, reject))
     })
   }
 

@@ -3,15 +3,23 @@
 // overtake it, which `write-order.test.ts` detects.
 
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, duration, fn, instance, integer, rejectArgument, rejectUnknownOptions } from '../../base/options.ts'
+import {
+  boolean,
+  duration,
+  fn,
+  instance,
+  integer,
+  rejectArgument,
+  rejectSecondArgument,
+  rejectUnknownOptions,
+} from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
-import { keyWithin } from '../engine/namespace-keys.ts'
 import { takeSnapshot } from '../engine/value-snapshot.ts'
 import type { Version } from '../engine/version.ts'
-import { clear, countChanged, spareFromClears } from './clear.ts'
+import { countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { rejectExpiredVersion } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
@@ -186,7 +194,7 @@ export class Values {
    * @throws any error from `compute` if it ran on this node, or otherwise StoreError `ERR_COMPUTE` with that error's
    *   message. Nothing is stored in either case
    * @throws StoreError `ERR_COMPUTE_TIMEOUT`, `ERR_NO_LOADER`, `ERR_NO_QUORUM`; EncodeError if the value cannot be
-   *   encoded; TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_CLOSED`; the signal's reason
+   *   encoded; TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_LIMIT`, `ERR_CLOSED`; the signal's reason
    * @example
    * const rates = await store.get('rates', () => fetchRates(), { ttl: 60_000 })
    * const session = await store.get(id, { consistent: true })
@@ -366,26 +374,14 @@ export class Values {
 
   /**
    * Deletes every value, except for values in nested namespaces. A key that another node writes meanwhile is deleted
-   * too, but a value that this node puts after the call is kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
-   * {@link Values.put}.
+   * too, but this node's later writes apply after the deletion of their keys. Keys are deleted in batches, and `timeout`
+   * applies to each batch. Throws the same errors as {@link Values.put}.
    *
    * @returns how many values were deleted
    */
   async clear(options: SubmitOptions = {}): Promise<number> {
     rejectUnknownOptions(options, WRITE_OPTIONS)
-    const { opening } = this.#core
-    if (opening !== undefined) return this.clear(await opening(options))
-
-    // Keys with pending updates are deleted after those.
-    const submitOptions = this.#submitOptions(options)
-    const busy = new Set(
-      [...this.#updates.order.busyKeys()].filter((key) => keyWithin(this.#prefix, key) !== undefined),
-    )
-    const counts = await Promise.all([
-      ...Array.from(busy, async (key) => countChanged(await this.#submit({ kind: 'delete', key }, submitOptions))),
-      holdRolesUntil(this.#core, clear(this.#core, this.#prefix, submitOptions, busy)),
-    ])
-    return counts.reduce((sum, count) => sum + count)
+    return await holdRolesUntil(this.#core, this.#updates.clears.run(this.#prefix, this.#submitOptions(options)))
   }
 
   /**
@@ -502,16 +498,22 @@ export class Values {
    * Returns a view of the store with a separate key space: `store.namespace('users').put('1', …)` and `store.put('1',
    * …)` write two different values.
    */
-  namespace(name: string): Values {
+  namespace(name: string): Values
+  namespace(name: string, ...rest: unknown[]): Values {
+    const fix = 'To nest namespaces, write namespace(a).namespace(b). Pass options such as `ttl` to each write'
+    rejectSecondArgument(rest, 'store.namespace()', fix)
     return new Values(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
   }
 
   #submit(command: Command, options: SubmitOptions): Promise<Applied> {
-    if (this.#core.clears.size > 0) spareFromClears(this.#core, command)
+    const { clears } = this.#updates
+    if (clears.isRunning)
+      for (const { key } of command.kind === 'batch' ? command.writes : [command]) clears.precede(key)
     return holdRolesUntil(this.#core, this.#updates.writes.submit(command, options))
   }
 
   #submitKeepingExpiry(writes: readonly (Put | Delete)[], options: SubmitOptions): Promise<Version> {
+    for (const { key } of writes) this.#updates.clears.precede(key)
     return holdRolesUntil(this.#core, this.#updates.writes.submitKeepingExpiry(writes, options))
   }
 
@@ -574,6 +576,7 @@ export class Values {
       isFromApplication,
     }
     const submitOptions = this.#submitOptions(options)
+    this.#updates.clears.precede(request.key)
     const written = this.#core.pendingWrites.track(() => this.#updates.add(request, submitOptions), UPDATE_WEIGHT)
     return holdRolesUntil(this.#core, written)
   }

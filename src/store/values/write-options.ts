@@ -83,7 +83,7 @@ export function resolveLifetime(core: StoreCore, given: WriteLifetime): Lifetime
   }
 
   const { ttl = core.options.ttl, stale = core.options.stale } = given
-  duration(stale, 'stale')
+  checkStale(stale, ttl)
   if (ttl !== undefined) checkTtl(ttl, stale)
   // A longer lifetime would overflow a timestamp, or be mistaken for the owner of an ephemeral value.
   return ttl === undefined || ttl > NO_EXPIRY_MS ? {} : { ttl, stale: Math.min(stale, NO_EXPIRY_MS) }
@@ -96,12 +96,21 @@ export function checkTtl(given: unknown, stale: number): number {
     const fix = 'Use Infinity for no expiry, or delete the key'
     throw new OptionError('ttl', ttl, '', `ttl: 0 would remove the value immediately. ${fix}`)
   }
-  // Larger numbers, such as `Number.MAX_SAFE_INTEGER`, are meant as "never".
-  if (ttl >= MIN_TIMESTAMP_MS && ttl <= NO_EXPIRY_MS) {
-    const fix = 'Pass a duration, such as deadline - Date.now(), or Infinity for no expiry'
-    throw new OptionError('ttl', ttl, '', `ttl: ${ttl} ms is over 31 years, and looks like a timestamp. ${fix}`)
-  }
+  rejectTimestamp(ttl, 'ttl')
   return ttl
+}
+
+/** Validates `stale`. It can be of any length after the longest `ttl`, which is how adapters express a century. @throws OptionError */
+export function checkStale(given: unknown, ttl: number | undefined): void {
+  const stale = duration(given, 'stale')
+  if (ttl !== MIN_TIMESTAMP_MS - 1) rejectTimestamp(stale, 'stale')
+}
+
+function rejectTimestamp(ms: number, option: string): void {
+  // Larger numbers, such as `Number.MAX_SAFE_INTEGER`, are meant as "never".
+  if (ms < MIN_TIMESTAMP_MS || ms > NO_EXPIRY_MS) return
+  const fix = 'Pass a duration, such as deadline - Date.now(), or Infinity for no expiry'
+  throw new OptionError(option, ms, '', `${option}: ${ms} ms is over 31 years, and looks like a timestamp. ${fix}`)
 }
 
 /** The store's default lifetime does not apply to ephemeral values. */

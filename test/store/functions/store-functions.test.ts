@@ -138,10 +138,17 @@ it.each([
   }
 })
 
+it('a wrapper runs the function that each of its callers passes', async () => {
+  const { cluster, a } = two()
+  await using _ = cluster
+  const run = (fn) => a.functions.call('job', [3], () => fn)
+  expect([await run((n) => n + 1), await run((n) => n * 2), await run((n) => n + 1)]).toEqual([4, 6, 4])
+})
+
 it('a factory that has failed is called again', async () => {
   const { cluster, a } = two()
   await using _ = cluster
-  const sources = ['not a function', '() => 1']
+  const sources = ['not a function', '() => 1', '() => 1']
   const call = () => a.functions.call('f', [], () => sources.shift())
   await expect(call()).rejects.toMatchObject({ code: 'ERR_FUNCTION_SOURCE' })
   expect([await call(), await call()]).toEqual([1, 1])

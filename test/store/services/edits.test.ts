@@ -102,10 +102,49 @@ it('an object that was passed to set(), or read outside a call, is a copy', asyn
   const defaults = { items: [] }
   await service.run((state) => {
     state.set('cart', defaults).get('cart').items.push('cake')
-    defaults.items.push('not stored')
   })
   service.shared.get('cart').items.push('not stored')
-  expect([await service.items(), defaults.items]).toEqual([['cake'], ['not stored']])
+  expect([await service.items(), defaults.items]).toEqual([['cake'], []])
+})
+
+describe('an edit of an object that a handler has passed to set()', () => {
+  const replace = (state, cart = { items: [] }) => state.set('cart', cart) && cart
+
+  it.each([
+    ['is new', (state) => replace(state).items.push('cake')],
+    ['is edited after an await', (state) => setImmediate(replace(state)).then((cart) => cart.items.push('cake'))],
+    ['was read from another key', (state) => state.set('old', state.get('cart')).get('cart').items.pop()],
+  ])('fails the call if the object %s', async (_, edit) => {
+    await using service = await serve()
+    await expect(service.run(edit)).rejects.toThrow('call set() after it')
+    expect(await service.items()).toEqual(['tea'])
+  })
+
+  it.each([
+    ['sets it again', (state, cart) => state.set('cart', cart), ['cake']],
+    ['deletes the key', (state) => state.delete('cart'), undefined],
+  ])('succeeds if the handler then %s', async (_, write, expected) => {
+    await using service = await serve()
+    await service.run((state) => {
+      const cart = replace(state)
+      cart.items.push('cake')
+      write(state, cart)
+    })
+    expect(await service.items()).toEqual(expected)
+  })
+})
+
+it.each([
+  ['get', 'missing', 5],
+  ['has', 'cart', 'ids'],
+  ['delete', 'cart', 'ids'],
+  ['set', 'cart', 1, { expected: 'absent' }],
+  ['keys', { prefix: 'c' }],
+  ['entries', { prefix: 'c' }],
+])('state.%s() refuses an argument that it would ignore', async (method, ...args) => {
+  await using service = await serve()
+  await expect(service.run((state) => void state[method](...args)?.next?.())).rejects.toThrow('does not take')
+  expect(await service.items()).toEqual(['tea'])
 })
 
 it('an assignment to the state throws, even outside strict mode', async () => {

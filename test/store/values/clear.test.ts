@@ -14,6 +14,25 @@ describeEveryEngine('clear', (open) => {
     }
   })
 
+  it("applies this node's later writes after the deletion of their keys", async () => {
+    await using scene = await open()
+    const writes = {
+      update: (values) => values.update('k', (n = 0) => n + 1),
+      increment: (values) => values.increment('k'),
+      keep: (values) => values.put('k', 1, { ttl: 'keep' }),
+      keepMany: (values) => values.putMany([['k', 1]], { ttl: 'keep' }),
+      absent: (values) => values.put('k', 1, { expected: 'absent' }),
+    }
+    for (const store of scene.stores) {
+      for (const [name, write] of Object.entries(writes)) {
+        const values = store.namespace(name)
+        await values.put('k', 41, { ttl: 60_000 })
+        const [count] = await Promise.all([values.clear(), write(values)])
+        expect([count, await values.getEntry('k')], name).toMatchObject([1, { value: 1, expiresAt: undefined }])
+      }
+    }
+  })
+
   it('keeps the values that this node puts after the call, in any batch, unless the put fails', async () => {
     await using scene = await open()
     for (const store of scene.stores) {
