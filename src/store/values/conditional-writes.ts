@@ -23,7 +23,6 @@ export async function submitKeepingExpiry(
   writes: readonly (Put | Delete)[],
   options: SubmitOptions,
 ): Promise<Version> {
-  if (core.opening !== undefined) return core.opening(options).then((rest) => submitKeepingExpiry(core, writes, rest))
   const timeout = duration(options.timeout ?? defaultTimeout(core.options.engineOptions), 'timeout')
   const deadline = core.clock.now() + timeout
 

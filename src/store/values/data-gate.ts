@@ -1,15 +1,17 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
-import type { EngineOptions, ReadyOptions, StoreEngine } from '../engine/engine.ts'
+import type { EngineFactory, EngineOptions, ReadyOptions, StoreEngine } from '../engine/engine.ts'
 import { IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 
 const IMPORT_CHECK_INTERVAL_MS = 250
+/** The key of the lease with which a waiting write finds out whether it can succeed. User keys cannot start with U+0000. */
+const PROBE_KEY = '\0probe'
 
 /** What a {@link DataGate} needs from its store. */
 interface GatedStore {
-  readonly options: { readonly name: string; readonly engineOptions: EngineOptions }
+  readonly options: { readonly name: string; readonly engine: EngineFactory; readonly engineOptions: EngineOptions }
   readonly clock: Clock
   readonly closed: boolean
   closedError(): Error
@@ -18,10 +20,14 @@ interface GatedStore {
 /**
  * Decides whether a missing key proves anything. It does not until this node has first received the store's data, nor
  * while an import is incomplete, nor once its copy is split. An outage changes nothing: the local copy is then merely stale.
+ *
+ * Writes wait for the data too, because only the data tells whether an import is incomplete.
  */
 export class DataGate {
   readonly #store: GatedStore
   readonly #engine: StoreEngine
+  /** Starts the writes that wait for the data, in the order of their calls. */
+  readonly #earlyWrites = new Set<() => void>()
   #hasData = false
   /** With `keep: 'none'`: whether the server had the marker of an import when it was last asked. */
   #serverHasMarker: boolean | undefined
@@ -50,6 +56,46 @@ export class DataGate {
   /** Records that this node has caught up. */
   markLoaded(): void {
     this.#hasData = true
+    if (this.#engine.remote === undefined) this.#startEarlyWrites()
+  }
+
+  /** Whether a write must go through {@link DataGate.write}, because it is too early to check it, or earlier ones wait. */
+  get holdsWrites(): boolean {
+    const isKnown = this.#engine.remote === undefined ? this.#isLoaded : this.#serverHasMarker !== undefined
+    return !isKnown || this.#earlyWrites.size > 0
+  }
+
+  /**
+   * Calls `submit` with the remaining time, once the store is known to have no incomplete import.
+   *
+   * @throws the same errors as {@link DataGate.wait} and as a write
+   */
+  write<Options extends WaitOptions, T>(options: Options, submit: (rest: Options) => Promise<T>): Promise<T> {
+    const { clock } = this.#store
+    const { timeout } = options
+    const calledAt = clock.now()
+    const remaining = (): Options =>
+      timeout === undefined ? options : { ...options, timeout: Math.max(0, timeout - (clock.now() - calledAt)) }
+
+    return new Promise((resolve, reject) => {
+      const start = (): void => {
+        try {
+          this.rejectIfUnusable()
+          submit(remaining()).then(resolve, reject)
+        } catch (error) {
+          reject(error)
+        }
+      }
+      if (!this.holdsWrites) return start()
+
+      this.#earlyWrites.add(start)
+      this.#reachLoader(options)
+        .then(() => this.wait(remaining()))
+        .then(
+          () => this.#startEarlyWrites(),
+          (error: unknown) => this.#earlyWrites.delete(start) && reject(error),
+        )
+    })
   }
 
   /** For a synchronous read. @throws TsunagiError `ERR_NOT_READY`, `ERR_BACKUP`, `ERR_CLOSED`; StoreError `ERR_STORE_SPLIT` */
@@ -110,6 +156,24 @@ export class DataGate {
     const { remote } = this.#engine
     if (remote !== undefined) this.#serverHasMarker = (await remote.get(IMPORT_MARKER_KEY, options)) !== undefined
     return this.isImporting
+  }
+
+  #startEarlyWrites(): void {
+    for (const start of this.#earlyWrites) {
+      this.#earlyWrites.delete(start)
+      start()
+    }
+  }
+
+  /** Fails as a write would, for example without a quorum, but changes nothing. */
+  async #reachLoader({ signal, timeout }: WaitOptions): Promise<void> {
+    if (!this.#store.options.engine.capabilities.loader) return
+    const outcome = await this.#engine.lease(PROBE_KEY, {
+      signal,
+      ...(timeout !== undefined && { timeout }),
+      wait: false,
+    })
+    if (outcome.kind === 'lease') outcome.lease.release()
   }
 
   get #isLoaded(): boolean {

@@ -15,7 +15,10 @@ import { UPDATE_WEIGHT } from './pending-writes.ts'
 import type { StoreCore } from './store-core.ts'
 import type { UpdateFunctions } from './update-functions.ts'
 
-/** Submits the writes other than updates, and holds back those that an earlier operation on their keys must precede. */
+/**
+ * Submits the writes other than updates. It holds back those that an earlier operation on their keys must precede, and all
+ * of them until the store has its data.
+ */
 export class HeldWrites {
   readonly #core: StoreCore
   readonly #order: KeyOrder
@@ -31,7 +34,7 @@ export class HeldWrites {
 
   /** Like `StoreCore.submit`. @throws EncodeError; TsunagiError `ERR_UNSUPPORTED` inside an update of one of the keys */
   submit(command: Command, options: SubmitOptions): Promise<Applied> {
-    if (this.#order.isIdle) return this.#core.submit(command, options)
+    if (this.#order.isIdle && !this.#core.gate.holdsWrites) return this.#core.submit(command, options)
     const writes = command.kind === 'batch' ? command.writes : [command]
     if (!this.#mustWait(writes)) return this.#core.submit(command, options)
 
@@ -79,7 +82,7 @@ export class HeldWrites {
   #mustWait(writes: readonly (Put | Delete)[]): boolean {
     const busy = writes.filter(({ key }) => this.#order.isBusy(key))
     for (const { key } of busy) this.#functions.rejectOwnKey(key)
-    return busy.length > 0
+    return busy.length > 0 || this.#core.gate.holdsWrites
   }
 
   /** The caller may edit its values before they are written. */
@@ -91,8 +94,15 @@ export class HeldWrites {
   #hold<T>(keys: string[], kind: Operation['kind'], options: SubmitOptions, submit: Submit<T>): Promise<T> {
     options.signal?.throwIfAborted()
     const timeout = duration(options.timeout ?? defaultTimeout(this.#core.options.engineOptions), 'timeout')
+    const { gate } = this.#core
+    // The default timeout does not run out while a large store keeps loading.
+    const checked: Submit<T> = (rest) =>
+      gate.write(gate.holdsWrites && options.timeout === undefined ? options : rest, submit)
     const join = (resolve: (result: T) => void, reject: (error: unknown) => void): void =>
-      new HeldWrite(this.#core, this.#order, { keys, kind, submit, resolve, reject }).join({ ...options, timeout })
+      new HeldWrite(this.#core, this.#order, { keys, kind, submit: checked, resolve, reject }).join({
+        ...options,
+        timeout,
+      })
     const written = this.#core.pendingWrites.track(() => new Promise(join), UPDATE_WEIGHT)
 
     const forget = (): void => {

@@ -1,5 +1,5 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
-import type { Command, Entry, Lease, Put, SubmitOptions } from '../engine/engine.ts'
+import type { Command, Counter, Entry, Lease, Put, SubmitOptions } from '../engine/engine.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { readSnapshot } from '../engine/value-snapshot.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
@@ -221,7 +221,8 @@ export class Updates {
     const { lifetime, keepsExpiry, timeLeft } = first
     const options = { ...lifetime, ...first.options, keepsExpiry, timeout: timeLeft, signal: undefined }
     const adder = this.#core.engine.remote ?? this.#core.engine
-    const result = Number.isSafeInteger(by) ? await adder.increment(key, by, options) : undefined
+    const add = (rest: typeof options): Promise<Counter | number | undefined> => adder.increment(key, by, rest)
+    const result = Number.isSafeInteger(by) ? await this.#checked(options, add) : undefined
     const { value: sum, expiresAt } =
       typeof result === 'object' ? result : { value: result, expiresAt: this.#core.live(key)?.expiresAt }
 
@@ -235,6 +236,14 @@ export class Updates {
       }
     }
     return sum !== undefined
+  }
+
+  /** Waits for the store's data if necessary, but otherwise adds no step to the order in which writes resolve. */
+  #checked<Options extends SubmitOptions, T>(options: Options, submit: (rest: Options) => Promise<T>): Promise<T> {
+    const { gate } = this.#core
+    if (gate.holdsWrites) return gate.write(options, submit)
+    gate.rejectIfUnusable()
+    return submit(options)
   }
 
   /** Fetches a value that is not in this node's memory. */
@@ -270,7 +279,7 @@ export class Updates {
     const write: Command = isDeletion ? { kind: 'delete', key, expected: current?.version ?? NO_VERSION } : put
     let version = NO_VERSION
     try {
-      version = (await engine.submit(write, options)).version
+      version = (await this.#checked(options, (rest) => engine.submit(write, rest))).version
     } catch (error) {
       const isMissing = current === undefined && isConflict(error) && (error as StoreError).current === undefined
       if (write === put || !isMissing) throw error

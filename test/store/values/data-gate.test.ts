@@ -64,6 +64,18 @@ describeEveryEngine('an incomplete import', (open) => {
     const stores = [scene.stores[1], restarted.store({ name: options.name, ...same })]
 
     const refused = { code: 'ERR_BACKUP', message: expect.stringContaining('run it again') }
+    const [, loading] = stores
+    const early = [
+      loading.put('k', 1),
+      loading.putMany([['kept', 1]], { ttl: 'keep' }),
+      loading.update('updated', () => 1),
+      loading.increment('counted'),
+      loading.get('computed', () => 1),
+      loading.delete('deleted'),
+      loading.namespace('cleared').clear(),
+    ]
+    await Promise.all(early.map((write) => expect(write).rejects.toMatchObject(refused)))
+
     for (const node of [running, restarted]) {
       await expect.poll(() => node.conditions.has('incomplete-import'), { timeout: 20_000 }).toBe(true)
       expect(node.isReady()).toBe(false)
@@ -88,5 +100,24 @@ describeEveryEngine('an incomplete import', (open) => {
     await ready
     for (const store of stores) expect([await store.get('k'), await store.delete('k')]).toEqual([undefined, false])
     await expect.poll(() => [running.isReady(), restarted.isReady()], { timeout: 20_000 }).toEqual([true, true])
+  })
+})
+
+describeEveryEngine('writes that are called before the store has loaded', (open) => {
+  it('apply in the order of their calls, with the values at that time, and a consistent read sees them', async () => {
+    await using scene = await open()
+    const { options } = storeInternals(scene.stores[0]).core
+    const { keep, members } = scene.stores[2]
+    await scene.stores[2].close()
+    const same = options.isDefaultEngine ? { ...(members.length > 0 && { members }) } : { engine: options.engine, keep }
+    const store = scene.cluster.nodes[2].store({ name: options.name, ...same })
+
+    const list = ['first']
+    const writes = [store.put('list', list), store.put('n', 1), store.increment('n'), store.put('last', 1)]
+    list.push('edited')
+    const read = store.get('last', { consistent: true })
+    const [first, , sum, last] = await Promise.all(writes)
+    expect([sum, await read, await store.get('list')]).toEqual([2, 1, ['first']])
+    expect(first.compare(last)).toBeLessThanOrEqual(0)
   })
 })
