@@ -144,7 +144,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
 
   it('lets discovery reconnect, and find a node that starts later', async () => {
     const { start, logs } = await openCluster()
-    const strategy = () => discovery({ connection: url, password, heartbeatInterval: 200 })
+    const strategy = () => discovery({ channel: 'shop', connection: url, password, heartbeatInterval: 200 })
     const join = (name: string) => start(name, { topologies: { app: { strategy: strategy(), interval: 200 } } })
     const first = await join('a')
     await expect.poll(listeners, PATIENTLY).not.toEqual([])
@@ -162,7 +162,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
     const { start, logs } = await openCluster()
     fault = 'hangs'
     const connection = url.replace(/@([^/]*)/, '@$1,$1,$1')
-    await start('a', { topologies: { app: { strategy: discovery({ connection, password }) } } })
+    await start('a', { topologies: { app: { strategy: discovery({ channel: 'shop', connection, password }) } } })
     await logs('the password function did not return within 4000 ms')
   })
 
@@ -188,7 +188,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
     const tracerProvider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })
     const node = await start('a', {
       tracing: openTelemetry({ tracerProvider, errorMessages: true }),
-      topologies: { app: { strategy: discovery({ connection: url, password }), interval: 200 } },
+      topologies: { app: { strategy: discovery({ channel: 'shop', connection: url, password }), interval: 200 } },
     })
     const store = open(node, postgres(url, { password }))
     const shop = { order: () => store.increment('orders', 1, { timeout: 1000 }) }
@@ -262,6 +262,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
     const follow = (user: string, source: () => unknown) =>
       new Follower(
         discovery({
+          channel: 'shop',
           connection: { host: '127.0.0.1', port: server().port, database: 'postgres', user, password: source },
         }),
       )
