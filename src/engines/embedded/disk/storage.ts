@@ -272,7 +272,7 @@ export class Storage {
     }
     const describe = (cause: unknown): string => `${writer.directory}: ${errorMessage(explainDisabledApi(cause))}`
     const measured = (): void => {
-      if (!replica.persistence.isWorking) return
+      if (replica.diskRefusal !== undefined) return
       const limit = writer.updateLimit()
       if (limit === 0) return report(noSpaceError(writer.space))
       this.#host.measured(limit, writer.directory)
@@ -290,7 +290,11 @@ export class Storage {
         this.#host.handle((now) => replica.diskFailed(now, fault, describe(cause)))
         report(cause)
       },
-      retry: (isFull) => this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog())),
+      retry: (isFull) => {
+        // A copy that saves nothing has no save that would end the fault.
+        if (replica.persistence.isStopped) measured()
+        else this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog()))
+      },
       measured,
       slow: () => this.#warnSlow(writer.directory),
       lost: (file) => {

@@ -32,6 +32,18 @@ describe('a store', () => {
     expect([...(await reopen(stage, 'a')).keys()]).toEqual(['before', 'late', 'after'])
   })
 
+  it('recovers from a fault on a node that is no member, and so saves nothing', async () => {
+    await using stage = await DiskStage.start(['a', 'b'])
+    stage.open('a', ['a'])
+    const store = stage.open('b', ['a'])
+    await stage.finish(store.put('k', 1))
+    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('b')) ? 'EIO' : undefined)
+    await stage.until(() => store.status.failure !== undefined)
+    stage.disk.repair()
+    await stage.until(() => store.status.failure === undefined)
+    expect(await stage.finish(store.increment('k'))).toBe(2)
+  })
+
   it('reports a slow disk once, until it is fast again', async () => {
     await using stage = await DiskStage.start(['a'])
     const store = stage.open('a')
