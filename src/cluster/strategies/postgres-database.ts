@@ -1,7 +1,7 @@
-import { isIPv6 } from 'node:net'
+import { existsSync } from 'node:fs'
 import { userInfo } from 'node:os'
+import { join } from 'node:path'
 import type { ConnectionOptions } from 'node:tls'
-import { TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import type { PasswordFunction } from '../../base/password.ts'
@@ -9,6 +9,7 @@ import { rejectEscapedPem, withSeparatePemBlocks } from '../../base/pem.ts'
 import { isAmbiguousUrl } from '../../base/redact.ts'
 import { readSecretFile } from '../../base/secret-file.ts'
 import { Passfile } from './postgres-passfile.ts'
+import { invalidConnection, parseUrl, splitHostAndPort } from './postgres-url.ts'
 
 /** The beginning of a PostgreSQL URL. Ecto has its own scheme. */
 export const POSTGRES_URL = /^(?:postgres|postgresql|ecto):\/\//
@@ -53,10 +54,11 @@ export interface Database {
 
 /** The libpq and `postgres` package environment variables for each setting. The first one that is set wins. */
 const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
-  host: ['PGHOSTADDR', 'PGHOST'],
+  host: ['PGHOST'],
+  hostaddr: ['PGHOSTADDR'],
   port: ['PGPORT'],
   dbname: ['PGDATABASE'],
-  user: ['PGUSERNAME', 'PGUSER'],
+  user: ['PGUSER', 'PGUSERNAME'],
   password: ['PGPASSWORD'],
   passfile: ['PGPASSFILE'],
   application_name: ['PGAPPNAME'],
@@ -64,7 +66,7 @@ const ENVIRONMENT: Readonly<Record<string, readonly string[]>> = {
   connect_timeout: ['PGCONNECT_TIMEOUT'],
   target_session_attrs: ['PGTARGETSESSIONATTRS'],
   keep_alive: ['PGKEEP_ALIVE'],
-  sslmode: ['PGSSL', 'PGSSLMODE'],
+  sslmode: ['PGSSLMODE', 'PGSSL'],
   sslnegotiation: ['PGSSLNEGOTIATION'],
   sslrootcert: ['PGSSLROOTCERT'],
   sslcert: ['PGSSLCERT'],
@@ -89,7 +91,7 @@ const UNSUPPORTED_SETTINGS = /^(requirepeer|sslcrl|sslcrldir)(?==)|^(gssencmode|
  * permanent connections.
  */
 const IGNORED_SETTINGS = [
-  ...['service', 'servicefile', 'client_encoding', 'replication', 'load_balance_hosts', 'tcp_user_timeout'],
+  ...['servicefile', 'client_encoding', 'replication', 'load_balance_hosts', 'tcp_user_timeout'],
   ...['keepalives_interval', 'keepalives_count', 'sslcompression', 'sslsni', 'sslkeylogfile'],
   ...['gssencmode', 'gssdelegation', 'gsslib', 'krbsrvname', 'min_protocol_version', 'max_protocol_version'],
   ...['max', 'idle_timeout', 'max_lifetime', 'max_pipeline', 'backoff', 'prepare', 'debug', 'fetch_types'],
@@ -98,7 +100,7 @@ const IGNORED_SETTINGS = [
 
 /**
  * The settings of clients that share the URL: Prisma, Ecto, pgx, Active Record, and then `pg` and hosting providers.
- * Prisma's `schema` is where the application's tables are, so it says nothing about ours.
+ * Discovery has no tables, and the store engine has checked Prisma's `schema` beforehand.
  */
 const FOREIGN_SETTINGS = [
   ...['schema', 'pgbouncer', 'connection_limit', 'pool_timeout', 'socket_timeout', 'statement_cache_size'],
@@ -146,7 +148,11 @@ export async function readDatabase(
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}
 
-  for (const name of FOREIGN_SETTINGS) settings.delete(name)
+  for (const [name, value] of settings) if (value === '' || FOREIGN_SETTINGS.includes(name)) settings.delete(name)
+  // A service can set the host, the port and the database, so ignoring it could lead to another environment's data.
+  if (settings.has('service')) {
+    throw invalidConnection('services are not supported: put the settings in the URL, without ?service= or PGSERVICE')
+  }
   const refused = [...settings].map((setting) => UNSUPPORTED_SETTINGS.exec(setting.join('='))?.[0]).find(Boolean)
   if (refused !== undefined) throw invalidConnection(`the postgres package does not support ${refused}`)
   const target = target_session_attrs ?? take(settings, 'target_session_attrs') ?? 'any'
@@ -174,11 +180,14 @@ export async function readDatabase(
   const usesFile = (currentPassword ?? login.pass) === undefined && file !== undefined
   const passfile = usesFile ? await Passfile.read(file) : undefined
   const servers = hosts.map((it) => {
-    const wanted = [it.host, it.port, login.database ?? login.user, login.user].map(String)
-    return { ...it, ...withoutUndefined({ password: currentPassword ?? passfile?.follow(wanted) }) }
+    const stored = passfile?.follow(it, String(login.database ?? login.user), String(login.user))
+    return { ...it, ...withoutUndefined({ password: currentPassword ?? stored }) }
   })
-  const isFileUnused = namedFile !== undefined && servers.every((it) => it.password === undefined)
+  const isFileUnused =
+    (namedFile !== undefined || passfile?.isMisencoded) && servers.every((it) => it.password === undefined)
 
+  // The `ssl` option replaces these settings, so they need no files.
+  if (own.ssl !== undefined) settings.set('sslmode', 'disable')
   const { ssl, isOptional } = await resolveTls(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
@@ -211,23 +220,6 @@ export async function readDatabase(
     isAmbiguous: typeof connection === 'string' && isAmbiguousUrl(connection.replaceAll('#', '')),
     passfileProblem: isFileUnused ? (passfile?.problem ?? PASSFILE_OVERRIDDEN) : undefined,
     ignored,
-  }
-}
-
-/** @throws TsunagiError */
-function parseUrl(url: string): [string, string][] {
-  const parts = /^\w+:\/\/(?:([^/?]*)@)?([^/?]*)(?:\/([^?]*))?(?:\?(.*))?$/s.exec(url) ?? []
-  const [login = '', host = '', dbname = '', query = ''] = parts.slice(1)
-  const [user = '', password = ''] = login.split(/:(.*)/s)
-  try {
-    const written = Object.entries({ user, password, host, dbname }).map(([name, text]) => [
-      name,
-      decodeURIComponent(text),
-    ])
-    const more = [...new URLSearchParams(query)].map(([name, value]) => [name === 'ssl' ? 'sslmode' : name, value])
-    return [...written, ...more].filter(([, value]) => value !== '') as [string, string][]
-  } catch {
-    throw invalidConnection('it contains a "%" without a percent-encoded character')
   }
 }
 
@@ -266,19 +258,16 @@ function parseHosts(names: readonly string[], addresses: readonly string[], port
     throw invalidConnection('the numbers of hosts and ports differ')
   return servers.map((server, i) => {
     const common = ports[i] ?? ports[0]
+    const address = addresses[i] || undefined
     // The directory of a Unix socket. Its name may contain colons, as with Cloud SQL.
     if (server.startsWith('/')) {
       const port = parsePort(common)
-      return { host: 'localhost', port, path: `${server}/.s.PGSQL.${port}` }
+      return { host: 'localhost', port, ...(address ? { address } : { path: `${server}/.s.PGSQL.${port}` }) }
     }
 
-    const [, bracketed, plain, port] = /^(?:\[(.*)\]|([^:[\]]*))(?::(\d*))?$/.exec(server) ?? []
-    const host = bracketed ?? plain ?? (isIPv6(server) ? server : undefined)
-    if (host === undefined || (bracketed !== undefined && !isIPv6(bracketed))) {
-      throw invalidConnection('a host or its port is invalid. Special characters in passwords must be percent-encoded')
-    }
-    const address = addresses[i]
-    return { host: host || 'localhost', port: parsePort(port || common), ...(address === undefined ? {} : { address }) }
+    // The package also accepts a port in `host`.
+    const [host, port] = splitHostAndPort(server)
+    return { host: host || 'localhost', port: parsePort(port || common), ...withoutUndefined({ address }) }
   })
 }
 
@@ -306,7 +295,7 @@ async function resolveTls(
     take(settings, name),
   )
   // For Prisma, `sslcert` is the CA, and `sslidentity` holds the client's certificate and key.
-  const [ca, cert] = key === undefined ? [root ?? sslcert] : [root, sslcert]
+  const [namedCa, cert] = key === undefined ? [root ?? sslcert] : [root, sslcert]
   const identity = take(settings, 'sslcertmode') === 'disable' ? {} : { cert, key, pfx }
   const given: Record<string, unknown> = withoutUndefined({
     passphrase: take(settings, 'sslpassword'),
@@ -314,9 +303,20 @@ async function resolveTls(
     maxVersion: take(settings, 'ssl_max_protocol_version'),
   })
 
-  const mode = resolveSslMode(settings, ca === 'system' ? 'verify-full' : 'prefer')
+  const mode = resolveSslMode(settings, namedCa === 'system' ? 'verify-full' : 'prefer')
   if (mode === 'disable') return { ssl: false, isOptional: false }
-  for (const [name, file] of Object.entries({ ca: ca === 'system' ? undefined : ca, ...identity })) {
+
+  const mustVerify = mode !== 'prefer' && mode !== 'no-verify'
+  const ca = namedCa ?? (mustVerify ? findDefaultFile('root.crt') : undefined)
+  // Anyone can get a certificate from a public CA, so without a check of the name, that would verify nothing.
+  if (mode !== 'verify-full' && (ca === 'system' || (ca === undefined && mode === 'verify-ca'))) {
+    const setting = ca === 'system' ? 'sslrootcert=system' : 'sslmode=verify-ca'
+    throw invalidConnection(
+      `${setting} would accept any public certificate: use sslmode=verify-full, or name your CA's file in sslrootcert`,
+    )
+  }
+  const trust = ca === undefined || ca === 'system' ? {} : { ca, crl: findDefaultFile('root.crl') }
+  for (const [name, file] of Object.entries({ ...trust, ...identity })) {
     if (file !== undefined) given[name] = await readSecretFile(file)
   }
 
@@ -328,6 +328,14 @@ async function resolveTls(
   const ssl = withSeparatePemBlocks({ ...given, rejectUnauthorized, ...anyName })
   if (!isOptional) rejectEscapedPem(ssl)
   return { ssl, isOptional }
+}
+
+/** Returns the path of a file in libpq's folder for certificates, if the file exists. */
+function findDefaultFile(name: string): string | undefined {
+  const { APPDATA } = process.env
+  const path =
+    process.platform === 'win32' ? APPDATA && join(APPDATA, 'postgresql', name) : homeFile('.postgresql', name)
+  return path && existsSync(path) ? path : undefined
 }
 
 /** Combines `sslmode` with the settings that make it stricter. @throws TsunagiError */
@@ -342,8 +350,4 @@ function resolveSslMode(settings: Settings, fallback: string): string {
 
   if (accept === 'strict' && mode !== 'disable') return 'verify-full'
   return binding === 'require' && (mode === 'disable' || mode === 'prefer') ? 'require' : mode
-}
-
-function invalidConnection(what: string): TsunagiError {
-  return new TsunagiError('ERR_DISCOVERY', `the connection option: ${what}`)
 }

@@ -1,11 +1,16 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, describe, expect, it } from 'vitest'
+import { afterAll, describe, expect, it, vi } from 'vitest'
 import { readDatabase } from '../../../src/cluster/strategies/postgres-database.ts'
 
 const folder = mkdtempSync(join(tmpdir(), 'tsunagi-connection-'))
-afterAll(() => rmSync(folder, { recursive: true }))
+// The developer's own certificates and passwords must not apply.
+vi.stubEnv('HOME', folder)
+afterAll(() => {
+  vi.unstubAllEnvs()
+  rmSync(folder, { recursive: true })
+})
 
 function file(name: string, text: string | Buffer, mode = 0o600): string {
   const path = join(folder, name)
@@ -84,10 +89,6 @@ describe('the postgres connection option', () => {
     ['postgres://u@h?sslmode=no-verify', { ssl: { rejectUnauthorized: false } }],
     ['postgres://u@h?sslmode=require', { ssl: expect.objectContaining({ rejectUnauthorized: false }) }],
     [
-      'postgres://u@h?sslmode=verify-ca',
-      { ssl: { rejectUnauthorized: true, checkServerIdentity: expect.any(Function) } },
-    ],
-    [
       'postgres://u@h?ssl=true&ssl_min_protocol_version=TLSv1.3',
       { ssl: { rejectUnauthorized: true, minVersion: 'TLSv1.3' } },
     ],
@@ -135,14 +136,12 @@ describe('the postgres connection option', () => {
       ...env,
       PGCONNECT_TIMEOUT: '4',
       PGOPTIONS: '-c geqo=off',
-      PGSERVICE: 's',
     })
     expect(all.hosts).toEqual([
       { host: 'a', port: 1 },
       { host: 'b', port: 1 },
     ])
     expect(all.options).toMatchObject({ ...login, connect_timeout: 4, connection: { options: '-c geqo=off' } })
-    expect(all.ignored).toEqual(['service'])
     expect(await readDatabase('postgres://v@h/e', env)).toMatchObject({
       hosts: [{ host: 'h', port: 1 }],
       options: { ...login, user: 'v', database: 'e' },
@@ -172,6 +171,12 @@ describe('the postgres connection option', () => {
     expect(careless).toMatchObject({ hosts: [{ host: 'a', port: 5432 }], ignored: [expect.stringContaining(open)] })
   })
 
+  it('says that the default password file must be saved as UTF-8', async () => {
+    const path = file('.pgpass', Buffer.from('\ufeff*:*:*:u:secret', 'utf16le'))
+    const { passfileProblem } = await readDatabase('postgres://u@h', {}).finally(() => rmSync(path))
+    expect(passfileProblem).toContain('save it as UTF-8')
+  })
+
   it.each([
     ['CRLF', Buffer.from('*:*:*:u:pä ss\r\n')],
     ['a byte order mark', Buffer.from('\ufeff*:*:*:u:pä ss')],
@@ -188,6 +193,9 @@ describe('the postgres connection option', () => {
     ['postgres://u:hunter2@a,b,c/d?port=1,2', /ports/],
     ['postgres://u:hunter2@h/d?connect_timeout=soon', /connect_timeout/],
     ['postgres://u:hunter2@h/d?sslmode=full', /sslmode/],
+    ['postgres://u:hunter2@h/d?sslmode=verify-ca', /any public certificate/],
+    ['postgres://u:hunter2@h/d?sslmode=require&sslrootcert=system', /any public certificate/],
+    ['postgres://u:hunter2@h/d?service=staging', /service/],
     ['postgres://u:hunter2@h/d?sslcrl=x', /sslcrl/],
     ['postgres://u:hunter2@h/d?gssencmode=require', /gssencmode/],
     ['postgres://u:hunter2@h/d?channel_binding=required', /channel_binding/],

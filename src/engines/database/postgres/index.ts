@@ -1,3 +1,4 @@
+import { OptionError } from '../../../base/errors.ts'
 import { integer, resolveOptions } from '../../../base/options.ts'
 import { passwordFunction } from '../../../base/password.ts'
 import { redactUrl } from '../../../base/redact.ts'
@@ -41,6 +42,7 @@ const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [
 export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
   const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
+  if (schema === undefined) rejectSchemaParameter(url as string)
 
   return serverEngine(
     {
@@ -54,4 +56,16 @@ export function postgres(url: string | undefined, options: PostgresStoreOptions 
     },
     `${redactUrl(url as string)} ${schema ?? ''}`,
   )
+}
+
+/**
+ * Prisma's `?schema=` often separates staging from production. Ignoring it would mix their stores, and applying it would
+ * hide the data that earlier releases have stored. Its default, `public`, separates nothing.
+ */
+function rejectSchemaParameter(url: string): void {
+  const schemas = new URLSearchParams(url.split(/\?(.*)/s)[1]).getAll('schema')
+  if (schemas.every((name) => name === 'public' || name === '')) return
+  const advice =
+    'Remove it to keep using existing stores, or choose their schema with the `schema` option of postgres()'
+  throw new OptionError('url', undefined, '', `url: ?schema= does not apply to stores. ${advice}, or with --schema`)
 }

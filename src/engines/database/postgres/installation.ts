@@ -33,6 +33,8 @@ interface CatalogObject {
 interface Catalog {
   readonly role: string
   readonly canCreateSchema: boolean
+  /** Whether this role may create tables in the current schema. */
+  readonly canCreateTables: boolean
   readonly searchPath: string
   /** The schemas on the search path that exist, and that this role may use. */
   readonly visible: readonly string[]
@@ -50,6 +52,7 @@ export const INSUFFICIENT_PRIVILEGE = '42501'
  */
 const CATALOG = `
   select json_build_object('role', current_user, 'canCreateSchema', has_database_privilege(current_database(), 'create'),
+    'canCreateTables', coalesce(has_schema_privilege(current_schema(), 'create'), false),
     'searchPath', current_setting('search_path'), 'visible', current_schemas(false),
     'hasPlaceholder', exists (select from pg_class where oid = to_regclass('tsunagi_format') and relkind = 'c'),
     'objects', coalesce(json_agg(objects), '[]'))
@@ -123,7 +126,7 @@ export async function openInstallation(
 
 /** Prefers an installation on the search path. Otherwise, the default schema takes the place of `public`. */
 function chooseSchema(catalog: Catalog, context: ConnectContext): string {
-  const { visible, role, canCreateSchema } = catalog
+  const { visible, role, canCreateSchema, canCreateTables } = catalog
   const defaults = objectsIn(catalog, DEFAULT_SCHEMA)
   // A 0.4.0 cluster may have chosen the same name with its search path.
   const isTaken = defaults.get('tsunagi_format')?.hasInstalledAt === false
@@ -144,7 +147,8 @@ function chooseSchema(catalog: Catalog, context: ConnectContext): string {
   const current = visible[0] ?? firstSchema(catalog.searchPath)
   const wanted = current === role || !canCreateSchema ? current : firstSchema(catalog.searchPath)
   if (wanted !== 'public') return wanted
-  if (hasDefault || (canCreateSchema && !isTaken)) return DEFAULT_SCHEMA
+  // A role that can create nothing needs an administrator, who should use the default schema too.
+  if (hasDefault || ((canCreateSchema || !canCreateTables) && !isTaken)) return DEFAULT_SCHEMA
 
   const reason = isTaken ? `another cluster uses the schema ${DEFAULT_SCHEMA}` : 'the role lacks CREATE on the database'
   context.warn(`${reason}, so the tables go into the schema ${current}: keep migration tools from dropping tsunagi_*`)

@@ -91,6 +91,11 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect((await starting).count).toBe(2)
   })
 
+  it('is advised for a role that may create nothing', async () => {
+    await using db = await createOwnedDatabase(server())
+    await expect(countStart(db.appUrl)).rejects.toThrow(`store schema --schema tsunagi --role ${db.app}`)
+  })
+
   it("stays in use when a schema with the role's name appears ahead of public", async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)
@@ -113,7 +118,8 @@ describeServer(POSTGRES, 'an installation', (server) => {
     const count = async (query: string, options = {}) => (await countStart(`${db.url}?${query}`, options)).count
 
     expect((await countStart(db.appUrl)).count).toBe(1)
-    expect([await count(''), await count('schema=orm')]).toEqual([1, 2])
+    expect([await count(''), await count('schema=public')]).toEqual([1, 2])
+    await expect(count('schema=orm')).rejects.toThrow('?schema= does not apply to stores')
     expect([await count('search_path=Shop'), await count('', { schema: 'shop' })]).toEqual([1, 2])
     expect(await count('', { schema: `It's "odd"` })).toBe(1)
     expect(await db.schemas()).toEqual([`It's "odd"`, 'shop', db.app, 'tsunagi'])
