@@ -48,7 +48,6 @@ import { resolveStoreOptions, type StoreOptions } from '../store/store-options.t
 import { Stores } from '../store/stores.ts'
 import { chooseFallback } from './choose-fallback.ts'
 import { announceCleanExit } from './clean-exit.ts'
-import { addNamedNode } from './named-nodes.ts'
 import { ReloadDetector } from './reload-detector.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
@@ -86,7 +85,7 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
    * options take precedence. Default: the URL in `TSUNAGI_STORE`, or else a directory in
    * `$XDG_STATE_HOME/tsunagi` or `~/.local/state/tsunagi`. Size-limited stores and tests default to memory.
    */
-  readonly stores?: StoreDefaults | string
+  readonly stores?: StoreDefaults | string | URL
 }
 
 /**
@@ -111,21 +110,13 @@ function splitOptions(options: StartOptions) {
   ])
   const { cluster, topologies = {}, dashboard, observable = true, tracing, store, stores, ...nodeOptions } = options
   checkTopologies(topologies)
-  if (typeof store === 'string') {
-    // The value is left out, because a URL may contain a password.
-    throw new OptionError('store', undefined, '', 'store: expected an object, got a string (did you mean stores?)')
-  }
   // A `URL` has no own properties, so it would pass for an empty object.
-  for (const option of ['store', 'stores'] as const) {
-    if (!(options[option] instanceof URL)) continue
-    throw new OptionError(
-      option,
-      undefined,
-      '',
-      `${option}: got a URL object. Pass a string, as in \`stores: url.href\``,
-    )
+  if (typeof store === 'string' || store instanceof URL) {
+    // The value is left out, because a URL may contain a password.
+    const got = typeof store === 'string' ? 'a string' : 'a URL'
+    throw new OptionError('store', undefined, '', `store: expected an object, got ${got} (did you mean stores?)`)
   }
-  if (typeof stores === 'string') checkStoreUrl(stores, 'stores')
+  if (typeof stores === 'string' || stores instanceof URL) checkStoreUrl(String(stores), 'stores')
   else if (stores !== undefined) checkStoreDefaults(stores)
   // Support for `keep: 'none'` depends on the default engine, so it is checked only when the store opens.
   if (store !== undefined) resolveStoreOptions(store?.keep === 'none' ? { ...store, keep: 'all' } : store, {}, mesh())
@@ -456,7 +447,6 @@ export class TsunagiNode extends LocalNode {
 
   /** Resolves when the nodes that the first lookup found are connected, or after {@link FIRST_LOOKUP_TIMEOUT_MS}. */
   async #join(cluster: NamedCluster): Promise<void> {
-    internalsOf(this).closeFirst(addNamedNode(this, cluster.name))
     reportOtherCheckout(internalsOf(this), cluster)
     const { clock, epmd, logger } = internalsOf(this)
     // Without EPMD, the name only keeps the cluster apart from others, and `connectTo` or a topology finds its nodes.

@@ -1,6 +1,7 @@
 // Store URLs, as in `TSUNAGI_STORE`. They are resolved here because only the composition root may import every engine.
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
+import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError } from '../base/errors.ts'
 import { redactUrlsIn } from '../base/redact.ts'
 import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from '../store/store-defaults.ts'
@@ -60,14 +61,29 @@ export async function readStoreUrl(url: string, option: string): Promise<StoreSe
  *
  * @throws OptionError
  */
-export async function resolveStoreDefaults(given: StoreDefaults | string = {}): Promise<StoreSetting> {
-  const own: StoreSetting = typeof given === 'string' ? await readStoreUrl(given, 'stores') : checkStoreDefaults(given)
+export async function resolveStoreDefaults(given: StoreDefaults | string | URL = {}): Promise<StoreSetting> {
+  const isUrl = typeof given === 'string' || given instanceof URL
+  const own: StoreSetting = isUrl ? await readStoreUrl(String(given), 'stores') : checkStoreDefaults(given)
   if (own.engine !== undefined || own.directory !== undefined || own.inMemory) return own
 
   const url = process.env.TSUNAGI_STORE?.trim()
   if (!url) return own
   const setting = await readStoreUrl(url, 'TSUNAGI_STORE')
   return setting.inMemory ? { ...own, ...setting } : inheritDefaults(own, setting)
+}
+
+/** Whether two values of the `stores` option keep data in the same place. @throws OptionError */
+export async function isSameStoreSetting(
+  first: StoreDefaults | string | URL | undefined,
+  second: StoreDefaults | string | URL | undefined,
+): Promise<boolean> {
+  const locate = ({ engine, directory, members, inMemory }: StoreSetting) => [
+    engine?.location,
+    directory && resolve(directory),
+    members,
+    inMemory,
+  ]
+  return isDeepStrictEqual(locate(await resolveStoreDefaults(first)), locate(await resolveStoreDefaults(second)))
 }
 
 function urlScheme(url: string): string {

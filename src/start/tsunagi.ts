@@ -1,3 +1,4 @@
+import { startTracked } from './named-nodes.ts'
 import type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
 
 export type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
@@ -14,8 +15,5 @@ export type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
  * node.on('nodeup', (name) => console.log(name))
  */
 export async function startNode(options: StartOptions = {}): Promise<TsunagiNode> {
-  // Imported lazily to keep importing the package fast.
-  const { TsunagiNode } = await import('./tsunagi-node.ts')
-  const { withVariables } = await import('../config/start-variables.ts')
-  return await TsunagiNode.start(await withVariables(options))
+  return await startTracked(options, 'application')
 }

@@ -96,7 +96,9 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
     const cookie = given.cookie ?? this.#cookie
     // Without an engine, TSUNAGI_STORE would apply, and it may name a real database.
     const stores =
-      typeof given.stores === 'string' ? given.stores : { ...given.stores, engine: given.stores?.engine ?? mesh() }
+      typeof given.stores === 'string' || given.stores instanceof URL
+        ? given.stores
+        : { ...given.stores, engine: given.stores?.engine ?? mesh() }
     const host: Host = { name: `node${++this.#started}@127.0.0.1`, state: 'running', side: 0 }
     const clock = new PausableClock(given.clock ?? systemClock)
 

@@ -55,10 +55,11 @@ describe('the stores option', () => {
     expect(await resolved('f', { stores: { members: ['f@h'] } })).toHaveProperty('directory')
   })
 
-  it.each(['store', 'stores'])('refuses a URL object in %s, without showing its password', async (option) => {
+  it('takes a URL object in `stores`, and refuses one in `store` without showing its password', async () => {
     await using cluster = await Cluster.create()
-    const started = cluster.start('a', { [option]: new URL('postgres://shop:secret@127.0.0.1:1/shop') })
-    await expect(started).rejects.toThrow(`${option}: got a URL object. Pass a string, as in \`stores: url.href\``)
+    const url = new URL('postgres://shop:secret@127.0.0.1:1/shop')
+    expect((await cluster.start('a', { stores: url })).withStoreDefaults().engine?.name).toBe('postgres')
+    await expect(cluster.start('b', { store: url as never })).rejects.toThrow(/got a URL \(did you mean stores\?\)$/)
   })
 
   it("yields to a store's own options, and never adds an option that conflicts with them", async () => {

@@ -4,8 +4,7 @@ import { withNode } from '../../base/node-argument.ts'
 import { checkNodeName } from '../../base/node-name.ts'
 import { boolean, type Check, listOf, oneOf, plainObject, resolveOptions, string } from '../../base/options.ts'
 import type { StartOptions, TsunagiNode } from '../../index.ts'
-import { watchSiblings } from '../../start/named-nodes.ts'
-import { startNode } from '../../start/tsunagi.ts'
+import { clusterNameIn, findApplicationNode, startTracked } from '../../start/named-nodes.ts'
 import { QueueClient, type QueueStoreOptions } from './queue-client.ts'
 
 /** A node that the application starts and stops, plus the storage options for the queues. */
@@ -15,8 +14,8 @@ export interface QueuesConnection extends QueueStoreOptions {
 }
 
 /**
- * Lets the backend start its own node with these `startNode` options. All queues and workers of a process that name the
- * same cluster share that node, and it leaves the cluster when the last one closes.
+ * Uses the node that the process has started in this cluster. If there is none, the backend starts its own with these
+ * `startNode` options. All queues and workers of the process share that node, and it leaves when the last one closes.
  */
 export interface ClusterConnection extends QueueStoreOptions, StartOptions {
   readonly cluster: NonNullable<StartOptions['cluster']>
@@ -53,6 +52,9 @@ export function connect(given: TsunagiConnection): Connection {
 
   const { directory, members, serve, standby, ...startOptions } = connection
   const open = opener({ directory, members, serve, standby })
+  const running = findApplicationNode(startOptions)
+  if (running !== undefined) return { client: open(running) }
+
   const { node, release } = borrowNode(startOptions)
   return { client: open(node), release }
 }
@@ -75,9 +77,8 @@ interface OwnedNode {
 const ownedNodes = new Map<unknown, OwnedNode>()
 
 function borrowNode(options: StartOptions): { node: Promise<TsunagiNode>; release: () => Promise<void> } {
-  const { cluster } = options
-  const name = typeof cluster === 'object' ? cluster?.name : cluster
-  if (name === undefined) throw new OptionError('connection.cluster', cluster, 'the name of a cluster')
+  const name = clusterNameIn(options)
+  if (name === undefined) throw new OptionError('connection.cluster', options.cluster, 'the name of a cluster')
 
   const known = ownedNodes.get(name)
   const isShared = known !== undefined && known.left === undefined
@@ -87,22 +88,10 @@ function borrowNode(options: StartOptions): { node: Promise<TsunagiNode>; releas
   }
 
   // A node that is still leaving holds its name and directory.
-  const owned = isShared
-    ? known
-    : { options, node: Promise.resolve(known?.left).then(() => startOwnNode(name, options)), users: 0 }
+  const owned = isShared ? known : { options, node: startTracked(options, 'bullmq', known?.left), users: 0 }
   ownedNodes.set(name, owned)
   owned.users++
   return { node: owned.node, release: () => releaseNode(name, owned) }
-}
-
-async function startOwnNode(cluster: string, options: StartOptions): Promise<TsunagiNode> {
-  const node = await startNode(options)
-  watchSiblings(node, (other) => {
-    const problem = `BullMQ's \`connection: { cluster }\` has started a second node of the cluster ${cluster} in this process`
-    const advice = "It ignores the other node's options, such as `stores`. Pass that node instead: `connection: node`"
-    node.logger.warn({ cluster, other }, `${problem}. ${advice}`)
-  })
-  return node
 }
 
 async function releaseNode(name: unknown, owned: OwnedNode): Promise<void> {

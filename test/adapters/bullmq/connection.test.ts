@@ -25,10 +25,11 @@ function ownNode({ cookie, epmdPort }: Cluster) {
 describe('a connection that names a cluster', () => {
   it('shares one node, which leaves when the last user closes', async () => {
     await using cluster = await Cluster.create()
-    const observer = await cluster.start('observer', ownNode(cluster))
     const connection = { ...ownNode(cluster), logger: silent }
     const queue = new Queue('mails', { connection }, createTsunagiBackend)
     const flows = new FlowProducer({ connection: { cluster: connection.cluster } }, createTsunagiBackend)
+    await queue.waitUntilReady()
+    const observer = await cluster.start('observer', ownNode(cluster))
 
     await flows.add({ name: 'welcome', queueName: 'mails' })
     await flows.close()
@@ -39,16 +40,36 @@ describe('a connection that names a cluster', () => {
     await expect.poll(() => observer.nodes(), WAIT).toEqual([])
   })
 
-  it.each(['before', 'after'])('warns if the process starts its own node %s the queue', async (when) => {
+  it("uses the process's node of that cluster, even while it is starting, and leaves it running", async () => {
     await using cluster = await Cluster.create()
-    const warnings: string[] = []
-    const logger = { ...silent, warn: (_: object, text: string) => warnings.push(text) }
-    if (when === 'before') await cluster.start('app', ownNode(cluster))
-    const queue = new Queue('mails', { connection: { ...ownNode(cluster), logger } }, createTsunagiBackend)
-    await queue.waitUntilReady()
-    if (when === 'after') await cluster.start('app', ownNode(cluster))
+    const starting = cluster.start('app', { ...ownNode(cluster), stores: 'memory:' })
+    const queue = new Queue('mails', { connection: { ...ownNode(cluster), logger: silent } }, createTsunagiBackend)
+    await queue.add('welcome', {})
+    const node = await starting
+    expect([node.nodes(), node.stores().map(({ name }) => name)]).toEqual([[], ['bullmq']])
+
     await queue.close()
-    expect(warnings.filter((text) => text.includes('second node'))).toHaveLength(1)
+    expect(node.closed).toBe(false)
+  })
+
+  it("refuses other stores than those of the process's node", async () => {
+    await using cluster = await Cluster.create()
+    await cluster.start('app', ownNode(cluster))
+    const connection = { ...ownNode(cluster), logger: silent, stores: 'redis://127.0.0.1:1' }
+    const queue = new Queue('mails', { connection }, createTsunagiBackend).on('error', () => {})
+    await expect(queue.waitUntilReady()).rejects.toThrow('has other stores')
+    await queue.close()
+  })
+
+  it('makes a later startNode with other stores fail, until its own node has left', async () => {
+    await using cluster = await Cluster.create()
+    const queue = new Queue('mails', { connection: { ...ownNode(cluster), logger: silent } }, createTsunagiBackend)
+    const start = () => cluster.start('app', { ...ownNode(cluster), stores: 'redis://127.0.0.1:1' })
+    await expect(start()).rejects.toThrow('Call startNode before you create a queue')
+
+    await queue.waitUntilReady()
+    await queue.close()
+    expect((await start()).closed).toBe(false)
   })
 
   it('finishes the requests in flight, and can be opened again while its node is leaving', async () => {
