@@ -130,6 +130,7 @@ export const sidebar: Section[] = [
       { text: 'Calls', link: '/guarantees/calls' },
       { text: 'Stores', link: '/guarantees/stores' },
       { text: 'Database engines', link: '/guarantees/databases' },
+      { text: 'Redis failover', link: '/guarantees/redis-failover' },
       { text: 'Actors', link: '/guarantees/actors' },
       { text: 'Shutdown', link: '/guarantees/shutdown' },
       { text: 'Socket.IO', link: '/guarantees/socket.io' },

@@ -20,8 +20,8 @@ export interface RedisClusterOptions extends Omit<RedisServerOptions, 'sentinel'
 export interface Migration {
   readonly source: RedisServer
   readonly target: RedisServer
-  /** Moves one key. Returns false if none was left. */
-  moveKey(): Promise<boolean>
+  /** Moves one key, whose name must match any `pattern`. Returns false if none was left. */
+  moveKey(pattern?: RegExp): Promise<boolean>
   /** Moves the remaining keys, and hands the slot over. */
   finish(): Promise<void>
 }
@@ -30,17 +30,12 @@ export interface Migration {
 export class RedisCluster implements AsyncDisposable {
   /** The original primaries, followed by their replicas. */
   readonly servers: RedisServer[] = []
-  readonly #host: string
   readonly #ids = new Map<RedisServer, string>()
   /** The servers that cannot answer, which {@link RedisCluster.recover} brings back. */
   readonly #down = new Set<RedisServer>()
 
-  private constructor(host: string) {
-    this.#host = host
-  }
-
   static async start({ hasReplicas = true, settingsOf, ...options }: RedisClusterOptions = {}): Promise<RedisCluster> {
-    const cluster = new RedisCluster(options.settings?.bind ?? '127.0.0.1')
+    const cluster = new RedisCluster()
     try {
       await cluster.#form(hasReplicas ? 2 * SHARDS : SHARDS, options, settingsOf)
       return cluster
@@ -55,8 +50,8 @@ export class RedisCluster implements AsyncDisposable {
     return `redis://${this.addressOf(this.servers[0] as RedisServer)}`
   }
 
-  addressOf({ port }: RedisServer): string {
-    return `${this.#host}:${port}`
+  addressOf({ address, port }: RedisServer): string {
+    return `${address}:${port}`
   }
 
   /** The primary that has a store. */
@@ -84,9 +79,10 @@ export class RedisCluster implements AsyncDisposable {
     await expectOk(target, 'cluster', 'setslot', slot, 'importing', this.#id(source))
     await expectOk(source, 'cluster', 'setslot', slot, 'migrating', this.#id(target))
 
-    const moveKey = async (): Promise<boolean> => {
-      const key = await source.command('cluster', 'getkeysinslot', slot, '1')
-      if (key !== '') await expectOk(source, 'migrate', this.#host, `${target.port}`, key, '0', '60000')
+    const moveKey = async (pattern = /./): Promise<boolean> => {
+      const keys = (await source.command('cluster', 'getkeysinslot', slot, '1000')).split('\n')
+      const key = keys.find((it) => pattern.test(it)) ?? ''
+      if (key !== '') await expectOk(source, 'migrate', target.address, `${target.port}`, key, '0', '60000')
       return key !== ''
     }
     const finish = async (): Promise<void> => {
@@ -127,10 +123,13 @@ export class RedisCluster implements AsyncDisposable {
     while ((await offset(replica)) < goal) await sleep(20)
   }
 
-  /** Withholds all further writes from a primary's replica, which still takes over if the primary fails. */
+  /**
+   * Withholds all further writes from a primary's replica, which still takes over if the primary fails. The primary also
+   * rejects `WAIT` until it restarts, like some hosts, so that nodes keep writing.
+   */
   async detachReplica(primary: RedisServer): Promise<void> {
     await this.replicate(primary)
-    await expectOk(primary, 'acl', 'setuser', 'default', '-psync', '-sync')
+    await expectOk(primary, 'acl', 'setuser', 'default', '-psync', '-sync', '-wait')
     await primary.command('client', 'kill', 'type', 'replica')
   }
 
@@ -139,6 +138,16 @@ export class RedisCluster implements AsyncDisposable {
     this.#down.add(server)
     if (how === 'freeze') server.freezeAll()
     else await server[how]()
+  }
+
+  /** Ends an interrupted migration as `docs/operate/redis-cluster.md` says. @param primary a primary that is up */
+  async repair(primary: RedisServer): Promise<void> {
+    const flags = ['--cluster-fix-with-unreachable-masters', '--cluster-yes']
+    // The exit status also reflects what was wrong before the repair.
+    const output = await primary
+      .command('--cluster', 'fix', this.addressOf(primary), ...flags)
+      .catch(({ stdout }) => stdout)
+    if (!output.includes('Fixing open slot')) throw new Error(output)
   }
 
   async recover(): Promise<void> {
@@ -190,8 +199,8 @@ export class RedisCluster implements AsyncDisposable {
     for (const [i, server] of this.servers.entries()) {
       const [first, next] = [i, i + 1].map((shard) => Math.floor((shard * SLOTS) / SHARDS)) as [number, number]
       if (i < SHARDS) await expectOk(server, 'cluster', 'addslotsrange', `${first}`, `${next - 1}`)
-      for (const [j, { port }] of this.servers.slice(0, i).entries()) {
-        await expectOk(server, 'cluster', 'meet', this.#host, `${port}`, busPorts[j] as string)
+      for (const [j, { address, port }] of this.servers.slice(0, i).entries()) {
+        await expectOk(server, 'cluster', 'meet', address, `${port}`, busPorts[j] as string)
       }
     }
     for (const [i, replica] of this.servers.slice(SHARDS).entries()) {

@@ -38,6 +38,11 @@ export class RedisServer implements AsyncDisposable {
     return server
   }
 
+  /** The address that the server listens on. */
+  get address(): string {
+    return this.#options.settings?.bind ?? this.host
+  }
+
   get url(): string {
     return `redis://${this.host}:${this.port}`
   }
@@ -56,8 +61,8 @@ export class RedisServer implements AsyncDisposable {
 
   /** Runs a command with `redis-cli`, and returns its output. */
   async command(...words: readonly string[]): Promise<string> {
-    const { settings, within = [] } = this.#options
-    const [file, ...args] = [...within, 'redis-cli', '-h', settings?.bind ?? this.host, '-p', `${this.port}`, ...words]
+    const { within = [] } = this.#options
+    const [file, ...args] = [...within, 'redis-cli', '-h', this.address, '-p', `${this.port}`, ...words]
     return (await promisify(execFile)(file as string, args)).stdout.trim()
   }
 
@@ -70,8 +75,11 @@ export class RedisServer implements AsyncDisposable {
   async replica(): Promise<RedisServer> {
     const replica = await RedisServer.start(this.#options)
     await this.command('config', 'set', 'repl-diskless-sync-delay', '0')
-    await replica.command('replicaof', this.#options.settings?.bind ?? this.host, `${this.port}`)
+    await replica.command('replicaof', this.address, `${this.port}`)
     await replica.waitFor(/aof_rewrite_in_progress:0.*master_link_status:up/s, 'info')
+    // Until the replica has reported an offset, nodes assume that it is still loading the data.
+    await this.command('publish', 'replicated', '')
+    await this.waitFor(/state=online,offset=[1-9]/, 'info', 'replication')
     return replica
   }
 

@@ -10,14 +10,19 @@ const CONNECTION_CHECK_INTERVAL_MS = 2500
 
 /** Tells the operator why a node gives up its locks and reloads a store. */
 export function reportSessionLoss(context: EngineContext, server: string, loss: SessionLoss): void {
-  const { logger, name } = context
+  const { host, logger, name } = context
   const reaction = 'This node gives up its locks and ephemeral keys, and reloads'
+  if (loss === 'rewound') return reportRewind(context, server, reaction)
   if (loss === 'forgotten') {
-    const cause = `${server} has forgotten this node, after a long disconnection or a restore`
+    const cause = `${server} has forgotten this node, after a long disconnection`
     return logger.warn({ store: name, server }, `store ${name}: ${cause}. ${reaction}`)
   }
 
-  reportRewind(context, server, reaction)
+  const message = `store ${name} may have lost acknowledged writes`
+  const reason = `${server} restarted, failed over or was restored while this node was disconnected for too long to check`
+  const advice = "Check this node's last writes before the disconnection."
+  logger.error({ store: name, server }, `${message}: ${reason}. ${reaction}`)
+  host.conditions.report({ kind: 'store-rewound', subject: name, message, reason, advice })
 }
 
 /**
@@ -44,8 +49,7 @@ export function watchUnconnectedNodes(context: EngineContext, server: string, ot
     const reason = `broadcasts and calls from ${host.name} do not reach ${other}${more}`
     const advice =
       'Set TSUNAGI_PEERS, and use one `cluster` name and TSUNAGI_COOKIE. ' +
-      "In a container with published ports, put its machine's address in `name`, and set listen.host to 0.0.0.0. " +
-      'Unrelated applications need their own Redis prefix or PostgreSQL schema.'
+      "In a container with published ports, put its machine's address in `name`, and set listen.host to 0.0.0.0."
     const isReported = host.conditions.list().some((it) => it.kind === kind && it.subject === server)
     if (!isReported) logger.warn({ server, nodes }, `${message}: ${reason}. ${advice}`)
     const timing = { after: 0, ttl: 3 * CONNECTION_CHECK_INTERVAL_MS }

@@ -7,11 +7,19 @@ import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
+import { PasswordError, REFUSED_LOGIN_ADVICE } from '../../base/password.ts'
 import { redactUrlsIn } from '../../base/redact.ts'
 import { addAbortCallback, pause } from '../../base/wait.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import type { Driver, Failure, Hazard, RequestStep, ServerConnection } from './driver.ts'
+import {
+  type Driver,
+  type Failure,
+  type Hazard,
+  type RequestStep,
+  type ServerConnection,
+  UnconfirmedError,
+} from './driver.ts'
 import { OutageLog } from './outage-log.ts'
 import { WaitMonitor } from './wait-monitor.ts'
 
@@ -54,6 +62,7 @@ interface RequestOptions {
 /** A session that uses a {@link ServerPool}. */
 interface Member {
   readonly store: string
+  readonly heartbeatMs: number
   /** The server is sharded, so the session now belongs to its store's own pool. */
   moved(pool: ServerPool): void
   /** The change log may have new rows. */
@@ -247,6 +256,7 @@ export class ServerPool {
       signal: closer.signal,
       previous: this.#lastConnection,
       store: this.#store,
+      heartbeatMs: () => Math.min(...Array.from(this.#sessions.values(), ({ heartbeatMs }) => heartbeatMs)),
       separateStores: () => this.#separateStores(),
       shard: (address) => {
         this.address = `${this.driver.address} (shard ${address})`
@@ -346,11 +356,17 @@ export class ServerPool {
     const reason = redactUrlsIn(errorMessage(error) || String((error as NodeJS.ErrnoException).code))
     if (failure === 'refused') return new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
     if (failure === 'interrupted') return new TsunagiError('ERR_TIMEOUT', `${address} failed in a write: ${reason}`)
-    // A Redis primary that has too few replicas still serves reads.
-    const isReadOnly = /read.?only|^NOREPLICAS/i.test(reason)
-    const state = failure === 'busy' ? 'busy' : isReadOnly ? 'read-only' : 'unreachable'
-    return new StoreError('ERR_NO_LOADER', `${address} is ${state}: ${reason}`)
+    return new StoreError('ERR_NO_LOADER', `${address} ${describeOutage(error, reason, failure)}: ${reason}`)
   }
+}
+
+/** Calls a server unreachable only if nothing more specific is known, so that nobody debugs a healthy network. */
+function describeOutage(error: unknown, reason: string, failure: Failure): string {
+  if (failure === 'busy') return 'is busy'
+  if (error instanceof UnconfirmedError) return 'is waiting for its replicas'
+  if (error instanceof PasswordError || reason.includes(REFUSED_LOGIN_ADVICE)) return 'needs a valid password'
+  // A Redis primary that has too few replicas still serves reads.
+  return /read.?only|^NOREPLICAS/i.test(reason) ? 'is read-only' : 'is unreachable'
 }
 
 /** Whether an error means that the server rejected a request. */

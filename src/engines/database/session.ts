@@ -26,8 +26,15 @@ const POLL_INTERVAL_MS = 100
 const IDLE_POLL_FRACTION = 0.1
 const MAX_POLL_INTERVAL_MS = 1000
 
-/** Why a session was replaced: the server has lost data, or has not heard from this node for too long. */
-export type SessionLoss = 'rewound' | 'forgotten'
+/**
+ * Why a session was replaced.
+ *
+ * - `rewound`: the server has lost data.
+ * - `forgotten`: the server has not heard from this node for too long.
+ * - `unverifiable`: the same, but the server has also restarted or failed over. Only the session could have shown whether
+ *   that lost any data.
+ */
+export type SessionLoss = 'rewound' | 'forgotten' | 'unverifiable'
 
 /** Receives the events of a {@link Session}. */
 export interface SessionListener {
@@ -108,6 +115,7 @@ export class Session implements SessionLease {
     this.pauses = new PauseDetector(context.options.lease)
     this.pool = ServerPool.acquire(driver, context, this.ref.id, {
       store,
+      heartbeatMs: context.options.heartbeat,
       moved: (pool) => {
         this.pool = pool
       },
@@ -296,7 +304,8 @@ export class Session implements SessionLease {
     if (state === undefined) return this.#lose('rewound')
     if (ref.joined > 0 && state.joined !== ref.joined) {
       const mayHaveExpired = clock.now() >= this.#retainedUntil && state.storeId === this.state?.storeId
-      return this.#lose(mayHaveExpired ? 'forgotten' : 'rewound')
+      if (!mayHaveExpired) return this.#lose('rewound')
+      return this.#lose(state.serverRun === this.state?.serverRun ? 'forgotten' : 'unverifiable')
     }
 
     ref.acknowledged.heartbeat = heartbeat.serial
@@ -331,7 +340,7 @@ export class Session implements SessionLease {
   #lose(loss: SessionLoss): void {
     this.ref = { ...this.ref, joined: 0, acknowledged: { heartbeat: 0, commit: 0 } }
     this.#floor = Math.max(this.#floor, this.lastVersion + 1)
-    if (loss === 'rewound') this.#lastBeforeRewind = this.lastVersion
+    if (loss !== 'forgotten') this.#lastBeforeRewind = this.lastVersion
     this.#verified = undefined
     this.#mustEnd = true
     this.#listener.lost(loss)

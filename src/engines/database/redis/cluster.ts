@@ -7,6 +7,8 @@ import { addAbortCallback, pause, removeAbortCallback } from '../../../base/wait
 import { combinedError, staggeredRace } from '../../../cluster/strategies/staggered-race.ts'
 import { type ConnectContext, refusal } from '../driver.ts'
 import { applyNatMap, connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
+import { type ClusterNode, readLiveNodes } from './cluster-nodes.ts'
+import { MIGRATION_ADVICE } from './failures.ts'
 
 /** How long to wait for a server before also asking the next one. */
 const HEAD_START_MS = 500
@@ -24,7 +26,8 @@ export class ClusterMap {
   #nextFallback = 0
 
   /**
-   * Calls `open` with the options for the primary that has a key, and reports that server to the context.
+   * Calls `open` with the options for the primary that has a key, and reports that server to the context. `reach` returns
+   * the options for any other server.
    *
    * @param seed the options for the server in the URL
    * @param redirector a server that has just given up the key. It is asked first, because the others may not know yet
@@ -33,7 +36,7 @@ export class ClusterMap {
     key: string,
     { seed, redirector }: { readonly seed: RedisClientOptions; readonly redirector: RedisClientOptions | undefined },
     context: ConnectContext,
-    open: (options: RedisClientOptions) => Promise<T>,
+    open: (options: RedisClientOptions, reach: (node: ClusterNode) => RedisClientOptions) => Promise<T>,
   ): Promise<T> {
     if (/^[^{]*\{\}/.test(key)) throw refusal(`the key ${key} has an empty hash tag, which Redis Cluster ignores`)
     const primary = await this.#locate(key, seed, context, redirector)
@@ -49,7 +52,10 @@ export class ClusterMap {
     }
     return withScope(context.signal, (signal) => {
       recheck(signal).catch(() => {})
-      return open(optionsFor(primary, seed))
+      // A cluster that announces its primary by name prefers names for all its servers.
+      const reach = ({ host, hostname, port }: ClusterNode) =>
+        optionsFor({ host: (!isIP(primary.host) && hostname) || host, port }, seed)
+      return open(optionsFor(primary, seed), reach)
     })
   }
 
@@ -71,7 +77,8 @@ export class ClusterMap {
   async #ask(key: string, options: RedisClientOptions, context: ConnectContext): Promise<RedisAddress> {
     const client = await connect(options, context, () => {})
     const replies = [['info'], ['keyslot', key], ['slots']].map((args) => client.call('cluster', ...args))
-    const [info, slot, ranges] = (await Promise.all(replies)) as [string, number | string, SlotRange[]]
+    const [nodes, ...rest] = await Promise.all([readLiveNodes(client), ...replies])
+    const [info, slot, ranges] = rest as [string, number | string, SlotRange[]]
     // A server that is cut off from the majority still names the old primary.
     if (info.includes('cluster_state:fail')) throw new ClusterDown('the cluster is down (cluster_state:fail)')
 
@@ -80,6 +87,8 @@ export class ClusterMap {
     const all = ranges.flatMap(([, , ...endpoints]) => endpoints.map(toAddress))
     this.#servers = [...new Map(all.map((server) => [formatAddress(server), server])).values()]
 
+    // A server that is importing a slot ignores the failover of its source, and would name the dead primary forever.
+    if (nodes?.abandonedSlots.includes(Number(slot))) throw new ClusterDown(MIGRATION_ADVICE)
     const range = ranges.find(([first, last]) => first <= Number(slot) && Number(slot) <= last)
     if (range === undefined) throw new ClusterDown(`no shard serves slot ${slot}`)
     return toAddress(range[2])
@@ -90,7 +99,7 @@ export class ClusterMap {
 class ClusterDown extends Error {}
 
 /** Runs `work` with a signal that aborts when `parent` does, or when the work has settled. */
-async function withScope<T>(parent: AbortSignal, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
+export async function withScope<T>(parent: AbortSignal, work: (signal: AbortSignal) => Promise<T>): Promise<T> {
   const scope = new AbortController()
   const end = (): void => scope.abort()
   parent.throwIfAborted()

@@ -13,6 +13,9 @@ const REJECTED =
 /** Redis appends the position to an error that a script has raised. */
 const RAISED_IN_SCRIPT = /user_script:\d+|\bscript: /
 
+export const MIGRATION_ADVICE =
+  "a store's slot is migrating. If the resharding was interrupted, run redis-cli --cluster fix"
+
 /** Adds advice to a refused login. A server that lacks `AUTH` or `HELLO` quotes their arguments, which are removed. */
 export function describeLoginError(error: Error): Error {
   const message = error.message.replace(/, with args beginning with.*/s, '')

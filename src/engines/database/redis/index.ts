@@ -42,8 +42,8 @@ const MAX_GROUP_STEPS = 500
  */
 export function redis(url: string | undefined, options: RedisStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['redis', 'rediss'])
-  checkUrl(url as string)
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
+  checkUrl(settings.url, settings.client, options.prefix !== undefined)
   const cluster = new ClusterMap()
 
   return serverEngine(

@@ -223,10 +223,13 @@ if own.serial >= request.serial then return 'TRYAGAIN the heartbeat was overtake
 if stored and request.joined > 0 then
   local lastCommit = tonumber(string.match(redis.call('HGET', meta, 'commit:' .. session) or '0', '^%d+'))
   if lastCommit < request.commit or isBehind(own, request.heartbeat, request.cursor) then return 0 end
-  -- A deletion by pattern, or a failover during a slot migration, can remove the values or their index and leave the sessions.
+  -- A deletion by pattern can remove the values or their index and leave the sessions.
   local node = ${luaString(NODE_PREFIX)} .. session
   local isIntact = read(node) and redis.call('ZSCORE', index, node)
-  if not isIntact and redis.call('SISMEMBER', meta .. ':owned:' .. session, node) == 1 then return 0 end
+  -- Only the session's expiry removes its node's key. The set of owned keys may be gone too, so the session remembers.
+  local wasListed = (own.isLive and own.isListed) or redis.call('SISMEMBER', meta .. ':owned:' .. session, node) == 1
+  if wasListed and not isIntact then return 0 end
+  own.isListed = wasListed
 end
 
 local prefixes = #ARGV > 2 and cmsgpack.pack({ unpack(ARGV, 3) })
@@ -276,11 +279,7 @@ notify()
 local last = redis.call('ZRANGE', log, -1, -1, 'WITHSCORES')[2] or 0
 return { redis.call('HGET', meta, 'id'), decimal(own.joined), decimal(own.subscribed), decimal(now), #expired, last }`
 
-/** Runs one heartbeat for each list of arguments, which is preceded by its length. `KEYS` has the stores in that order. */
-const HEARTBEATS = `#!lua flags=allow-oom
-local function heartbeat(KEYS, ARGV) ${HEARTBEAT_BODY}
-end
-
+const FIND_RESTRICTION = `
 -- Some hosted servers restrict scripts, and their errors do not say what they have rejected.
 local function findRestriction(key)
   local reply = redis.pcall('TIME')
@@ -289,7 +288,16 @@ local function findRestriction(key)
   if type(reply) == 'table' then
     return 'it does not let scripts use undeclared keys, such as ' .. key .. ':entries: ' .. reply.err
   end
+end`
+
+/**
+ * Runs one heartbeat for each list of arguments, which is preceded by its length. `KEYS` has the stores in that order.
+ * If the server has replicas, `INFO replication` follows the replies, so that looking for new ones takes no request.
+ */
+const HEARTBEATS = `#!lua flags=allow-oom
+local function heartbeat(KEYS, ARGV) ${HEARTBEAT_BODY}
 end
+${FIND_RESTRICTION}
 
 local replies, offset = {}, 1
 for i, key in ipairs(KEYS) do
@@ -299,14 +307,24 @@ for i, key in ipairs(KEYS) do
   if not isDone then reply = findRestriction(key) or reply end
   replies[i], offset = type(reply) == 'table' and reply.err or reply, last + 1
 end
+
+local info = redis.pcall('INFO', 'replication')
+if type(info) == 'string' and string.find(info, 'slave0:', 1, true) then replies[#replies + 1] = info end
 return replies`
 
-const READ_ONLY = `#!lua flags=no-writes
-${COMMON}
+/** Sends the replicas a write that leaves nothing behind. It skips the append-only file, and so the primary's fsync. */
+const TOUCH = `#!lua flags=allow-oom
+redis.set_repl(redis.REPL_REPLICA)
+redis.call('SET', KEYS[1] .. ':touch', '')
+return redis.call('DEL', KEYS[1] .. ':touch')`
+
+const READING = `${COMMON}
 local function liveRecord(key)
   local record = redis.call('HGET', entries, key)
   return record and isLive(struct.unpack('>d', record, 17)) and record
 end`
+
+const READ_ONLY = `#!lua flags=no-writes${READING}`
 
 /** Arguments: the keys. Returns the records of as many as fit in a page. */
 const GET = `${READ_ONLY}
@@ -319,7 +337,7 @@ end
 return records`
 
 /** Arguments: 1 for values, then the `ZRANGE` arguments. Returns each key with its record and size; an expired key has no record. */
-const SCAN = `${READ_ONLY}
+const SCAN_BODY = `${READING}
 local rows, bytes = {}, 0
 for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
   local record = liveRecord(key) or ''
@@ -328,6 +346,14 @@ for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
   if bytes > ${PAGE_BYTES} then break end
 end
 return rows`
+
+/** A store's first request is a scan, so that is where a restricted server fails. */
+const SCAN = `#!lua flags=no-writes${FIND_RESTRICTION}
+local isDone, reply = pcall(function() ${SCAN_BODY}
+end)
+if isDone then return reply end
+local restriction = findRestriction(KEYS[1])
+return redis.error_reply(restriction and 'ERR ' .. restriction or reply.err or reply)`
 
 const LIVE_SESSIONS = `${READ_ONLY}
 local ids, fields = {}, redis.call('HGETALL', meta .. ':sessions')
@@ -354,4 +380,5 @@ export const SCRIPTS = {
   scan: SCAN,
   liveSessions: LIVE_SESSIONS,
   changes: CHANGES,
+  touch: TOUCH,
 }

@@ -1,7 +1,14 @@
 import { errorMessage } from '../../../base/errors.ts'
 import { addAbortCallback, deferred, pause, removeAbortCallback } from '../../../base/wait.ts'
 import { type ConnectContext, refusal } from '../driver.ts'
-import { applyNatMap, connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
+import {
+  applyNatMap,
+  type Client,
+  connect,
+  isErrorReply,
+  type RedisAddress,
+  type RedisClientOptions,
+} from './client.ts'
 
 /** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
 const ANNOUNCEMENTS = ['+promoted-slave', '+switch-master']
@@ -13,7 +20,21 @@ const RETRY_DELAY_MS = 1000
 
 /** A Sentinel's answer. Each failover raises the configuration epoch. */
 interface Primary extends RedisAddress {
+  readonly replicas?: ReplicaCount | undefined
   readonly epoch: number
+}
+
+/** The number of replicas that one Sentinel knows, and how many of them it considers alive. */
+interface ReplicaCount {
+  readonly known: number
+  readonly live: number
+}
+
+/** Where the Sentinels have sent a node. */
+export interface FoundPrimary {
+  readonly options: RedisClientOptions
+  /** The number of the primary's live replicas. Undefined if no Sentinel may be asked for them. */
+  readonly replicas: number | undefined
 }
 
 /**
@@ -21,7 +42,7 @@ interface Primary extends RedisAddress {
  * primary accepts writes for many more seconds, and a lagging Sentinel still names it. So unlike ioredis, this asks all
  * Sentinels, and trusts the highest epoch.
  */
-export async function followPrimary(options: RedisClientOptions, context: ConnectContext): Promise<RedisClientOptions> {
+export async function followPrimary(options: RedisClientOptions, context: ConnectContext): Promise<FoundPrimary> {
   const { clock, signal } = context
   const { name, sentinels = [] } = options
   if (!name || sentinels.length === 0) throw refusal('Sentinel needs `client.name` and a list of `client.sentinels`')
@@ -34,7 +55,8 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
     if (chosen !== undefined) context.primary(`${primary.host}:${primary.port}`)
   }
 
-  const answers = sentinels.map((sentinel) => {
+  const views = new Map<number, Primary>()
+  const answers = sentinels.map((sentinel, index) => {
     const { family, sentinelUsername: username, sentinelPassword: password, sentinelTLS: tls } = options
     const login = { port: 26_379, family, username, password, tls, ...sentinel }
     let lastEpoch = -1
@@ -42,6 +64,7 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
       // A Sentinel that has lost its configuration file counts from 0 again, so its next failover would look outdated.
       if (primary.epoch < lastEpoch && primary.host === newest.host && primary.port === newest.port) newest = primary
       lastEpoch = primary.epoch
+      views.set(index, primary)
       learn(primary)
     })
   })
@@ -54,7 +77,36 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
   chosen = `${newest.host}:${newest.port}`
   context.primary(chosen)
   const { host, port } = applyNatMap(newest, options)
-  return { ...options, host, port, tls: options.enableTLSForSentinelMode === false ? undefined : options.tls }
+  const tls = options.enableTLSForSentinelMode === false ? undefined : options.tls
+  const agreeing = [...views.values()].filter((view) => view.host === newest.host && view.port === newest.port)
+  const counts = agreeing.flatMap(({ replicas }) => replicas ?? [])
+  return { options: { ...options, host, port, tls }, replicas: countLiveReplicas(counts, sentinels.length) }
+}
+
+/**
+ * A Sentinel that is cut off together with the primary considers every replica dead, while the others promote one. A
+ * replica therefore counts until half of all Sentinels have given it up, which leaves no majority for such a failover.
+ */
+function countLiveReplicas(counts: readonly ReplicaCount[], sentinels: number): number | undefined {
+  if (counts.length === 0) return undefined
+  const ascending = counts.map(({ live }) => live).sort((a, b) => a - b)
+  return ascending[Math.ceil(sentinels / 2) - 1] ?? Math.max(...counts.map(({ known }) => known))
+}
+
+/** Returns undefined if the Sentinel denies the command. */
+async function askForReplicas(sentinel: Client, name: string): Promise<ReplicaCount | undefined> {
+  const replicas = (await sentinel.call('sentinel', 'replicas', name).catch((error: unknown) => {
+    if (!isErrorReply(error)) throw error
+  })) as string[][] | undefined
+  // A failover lists the old primary as a replica at once, and as alive for another `down-after-milliseconds`. It has no
+  // `master-port` until it really replicates.
+  const isLive = (fields: string[]): boolean =>
+    !fieldOf(fields, 'flags').includes('s_down') && fieldOf(fields, 'master-port') !== '0'
+  return replicas && { known: replicas.length, live: replicas.filter(isLive).length }
+}
+
+function fieldOf(fields: readonly string[], name: string): string {
+  return fields[fields.indexOf(name) + 1] ?? ''
 }
 
 /** Reports one Sentinel's answers until the context's signal aborts. Settles with the first answer or failure. */
@@ -74,10 +126,11 @@ function followSentinel(
     subscriber.on('message', () => news.resolve())
     await subscriber.subscribe(...ANNOUNCEMENTS).catch(() => clock.after(RETRY_DELAY_MS, news.resolve))
 
+    const replicas = await askForReplicas(client, name)
     // During a failover, only the second command has the new address. In this order, it is never older than the epoch.
     const fields = (await client.call('sentinel', 'master', name)) as string[]
     const [host, port] = (await client.call('sentinel', 'get-master-addr-by-name', name)) as [string, string]
-    learn({ host, port: Number(port), epoch: Number(fields[fields.indexOf('config-epoch') + 1]) })
+    learn({ host, port: Number(port), epoch: Number(fieldOf(fields, 'config-epoch')), replicas })
     answered.resolve()
     await news.promise
   }

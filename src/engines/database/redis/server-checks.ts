@@ -7,13 +7,16 @@ const SAFE_EVICTION_POLICY = /^(noeviction|volatile-(lru|lfu|lrm|random|ttl))$/
 /** A server that can keep a store. */
 export interface CheckedServer {
   readonly runId: string
+  /** The reply to `INFO`. */
+  readonly info: string
   /** Reports a change of the eviction policy. */
   recheckPolicy(): void
 }
 
 /** Reports the settings that endanger a store. @throws StoreError `ERR_STORE_REFUSED` if the server is unsuitable */
 export async function checkServer(client: Client, context: ConnectContext): Promise<CheckedServer> {
-  const info = await readInfo(client)
+  const text = String(await client.call('info'))
+  const info = fieldsOf(text)
   if (Number.parseInt(info('redis_version'), 10) < 7)
     throw refusal(`it runs Redis ${info('redis_version')}, not 7 or later`)
   if (info('cluster_enabled') === '1' && context.store === undefined) {
@@ -41,13 +44,13 @@ export async function checkServer(client: Client, context: ConnectContext): Prom
   }
 
   const recheck = async (): Promise<void> => {
-    const current = (await readInfo(client, 'memory'))('maxmemory_policy')
+    const current = fieldsOf(String(await client.call('info', 'memory')))('maxmemory_policy')
     if (current === policy || current === '') return
     policy = current
     reportPolicy(policy, context)
   }
   // The heartbeat reports a failed connection.
-  return { runId: info('run_id'), recheckPolicy: () => void recheck().catch(() => {}) }
+  return { runId: info('run_id'), info: text, recheckPolicy: () => void recheck().catch(() => {}) }
 }
 
 /** A `maxmemory` of 0 proves nothing: it can be set at any time, and a hosted server may enforce its own limit. */
@@ -58,7 +61,6 @@ function reportPolicy(policy: string, context: ConnectContext): void {
 }
 
 /** Returns a function that looks up a field of `INFO`. A missing field is empty. */
-async function readInfo(client: Client, ...sections: string[]): Promise<(name: string) => string> {
-  const text = String(await client.call('info', ...sections))
+function fieldsOf(text: string): (name: string) => string {
   return (name) => new RegExp(`^${name}:(.*)$`, 'm').exec(text)?.[1] ?? ''
 }

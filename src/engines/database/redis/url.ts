@@ -11,11 +11,51 @@ const CLIENT_PARAMETERS =
 const TLS_FILES = new Map(Object.entries({ ssl_ca_certs: 'ca', ssl_certfile: 'cert', ssl_keyfile: 'key' }))
 const IS_OFF = /^(false|0|no|none|cert_none)$/i
 
-/** Rejects a URL with which no connection could ever succeed. @throws OptionError, which never contains the URL */
-export function checkUrl(text: string): void {
-  if (!isWellFormed(text)) {
-    throw new OptionError('url', undefined, '', 'url: expected a valid URL, with a percent-encoded password')
+/** The parameters with which other clients select a part of a server. */
+const FOREIGN_LOCATION = /^(prefix|key_?prefix|namespace|schema)$/i
+/** The same for a database or a Sentinel's primary. */
+const FOREIGN_DATABASE = /^(database|db_?(name|index)?|master_?name|sentinelMasterId)$/i
+
+/**
+ * Rejects a URL with which no connection could ever succeed, or which asks for a place that the data would not go to.
+ * Applying such a setting instead would hide the data that earlier releases have stored.
+ *
+ * @param hasPrefix whether the `prefix` option is set, which settles the question of a prefix
+ * @throws OptionError, which never contains the URL
+ */
+export function checkUrl(text: string, client: RedisClientOptions, hasPrefix: boolean): void {
+  const invalid = (problem: string) => new OptionError('url', undefined, '', `url: ${problem}`)
+  if (!isWellFormed(text)) throw invalid('expected a valid URL, with a percent-encoded password')
+  const { hostname, port, pathname, searchParams } = new URL(text)
+
+  const prefixAdvice = 'Remove it to keep using existing stores, or use the `prefix` option of redis(), or --prefix'
+  if (client.keyPrefix && !hasPrefix && !searchParams.has('keyPrefix')) {
+    throw new OptionError('client', undefined, '', `client.keyPrefix does not apply to stores. ${prefixAdvice}`)
   }
+  for (const [name, value] of searchParams) {
+    if (CLIENT_PARAMETERS.test(name) || value === '') continue
+    if (FOREIGN_LOCATION.test(name) && !hasPrefix) throw invalid(`?${name}= does not apply to stores. ${prefixAdvice}`)
+    if (FOREIGN_DATABASE.test(name))
+      throw invalid(`?${name}= is not supported. Remove it to keep using existing stores`)
+  }
+
+  const databases = [databaseIn(pathname), ...searchParams.getAll('db'), `${client.db ?? ''}`].filter(Boolean)
+  if (!databases.every((it) => /^\d+$/.test(it))) {
+    const advice = 'A name has always meant database 0: remove it to keep using existing stores'
+    throw invalid(`the database must be a number. ${advice}, or use the \`prefix\` option of redis()`)
+  }
+  const choices = {
+    databases: databases.map(Number),
+    hosts: [hostname.replace(/^\[|\]$/g, ''), ...searchParams.getAll('host')].filter(Boolean),
+    ports: [port, ...searchParams.getAll('port')].filter(Boolean),
+  }
+  for (const [name, values] of Object.entries(choices)) {
+    if (new Set<unknown>(values).size > 1) throw invalid(`two different ${name} are given: remove one of them`)
+  }
+}
+
+function databaseIn(pathname: string): string {
+  return pathname.replace(/^\/|\/$/g, '')
 }
 
 function isWellFormed(text: string): boolean {
@@ -55,7 +95,6 @@ export async function readUrl(
     else if (name === 'family') options.family = Number(value.replace(/^IPv/, ''))
     else if (usesTls && name === 'ssl_cert_reqs') tls.rejectUnauthorized ??= !IS_OFF.test(value)
     else if (usesTls && fileOption !== undefined) tls[fileOption] ??= await readPem(name, value)
-    else if (name === 'prefix') warn('?prefix= in the URL is ignored: use the `prefix` option of redis(), or --prefix')
     else if (/ssl|tls|cert|verify|unauthorized/i.test(name) && name !== 'ssl' && name !== 'tls') {
       warn(
         `?${name}= in the URL is ignored: use ${usesTls ? 'the `client.tls` option of redis()' : 'rediss:// for TLS'}`,
@@ -64,12 +103,15 @@ export async function readUrl(
   }
 
   const passwordFile = searchParams.get('password_file')
+  // For redis-cli, a login without a colon is a password. It is a user's name only if the password comes from elsewhere.
+  const hasPassword = options.password !== undefined || passwordFile !== null
+  const isPassword = !hasPassword && /^\w+:\/\/[^:/]*@/.test(text) && password === ''
   return {
     ...options,
     ...(hostname && { host: hostname.replace(/^\[|\]$/g, '') }),
     ...(port && { port: Number(port) }),
-    ...(pathname.length > 1 && { db: pathname.slice(1) }),
-    ...(username && { username: decodeURIComponent(username) }),
+    ...(databaseIn(pathname) && { db: databaseIn(pathname) }),
+    ...(username && { [isPassword ? 'password' : 'username']: decodeURIComponent(username) }),
     ...(password && { password: decodeURIComponent(password) }),
     ...(passwordFile !== null && { password: passwordFromFile(passwordFile, '?password_file=') }),
     tls: usesTls ? tls : undefined,

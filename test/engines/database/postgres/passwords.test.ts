@@ -21,6 +21,7 @@ import type { Store } from '../../../../src/store/index.ts'
 import { runCommand } from '../../../cli/support.ts'
 import { Follower } from '../../../cluster/strategies/follower.ts'
 import { Cluster } from '../../../support/cluster.ts'
+import { freePort } from '../../../support/otp.ts'
 import type { PostgresServer } from '../../../support/postgres-server.ts'
 import { useTestClient } from '../../../support/test-clients.ts'
 import { connect } from '../postgres-admin.ts'
@@ -198,7 +199,7 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
 
     fault = kind
     await disconnect()
-    await logs(`is unreachable: ${reason}`)
+    await logs(`needs a valid password: ${reason}`)
     const error = await rejection(node.proxy<typeof shop>('shop').order())
     expect(error.message).toContain(reason)
 
@@ -229,9 +230,17 @@ describeServer(POSTGRES, 'a password that rotates', (server) => {
     await vi.waitFor(() => store.put('a', 1), PATIENTLY)
   })
 
+  it('reports a refused login as such, even if nothing listens at another of the addresses', async () => {
+    const hosts = `127.0.0.1:${await freePort()},`
+    const store = open(await (await openCluster()).start('a'), postgres(url.replace('shop@', `shop:wrong@${hosts}`)))
+    const error = await rejection(store.ready({ timeout: 10_000 }))
+    expect(error).toMatchObject({ code: 'ERR_STORE_REFUSED', message: expect.not.stringContaining('unreachable') })
+  })
+
   it.for<[string, string, () => unknown]>([
     ['set its mode to 0600', 'shop@', () => chmodSync(passfile, 0o440)],
     ['cannot be read: ENOENT', 'shop@', () => rmSync(passfile)],
+    ['save it as UTF-8', 'shop@', () => writeFileSync(passfile, `\ufeff*:*:*:shop:${SECRET}`, 'utf16le')],
     ['no matching line', 'shop@', () => writeFileSync(passfile, current)],
     ['the URL or PGPASSWORD has a password', `shop:${SECRET}@`, () => {}],
   ])('explains why a passfile gave no password: %s', async ([reason, login, spoil]) => {

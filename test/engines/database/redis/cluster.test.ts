@@ -275,7 +275,7 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
         expect(signal.aborted).toBe(false)
       })
 
-      it('reports the writes that a failover has lost, and aborts locks', async () => {
+      it('reports the writes that a failover has lost on a server without WAIT, and aborts locks', async () => {
         await using servers = await start()
         await using nodes = await readyStores([redis(servers.url), redis(servers.url)], { name: 'a', ...LONG_LEASE })
         const [remote, copy] = nodes.stores

@@ -90,7 +90,7 @@ describeServer(REDIS, 'the driver', (shared) => {
     await using nodes = await readyStores([redis(server().url, { prefix: 'moved:' })])
     const { core } = storeInternals(nodes.stores[0])
     const plan = { checksum: '', fence: Date.now() * 1000, heads: [], functions: [], restart: false }
-    await new StoreImport(core, { raiseFence: async (floor) => core.features.raiseFence(floor) }, plan).start()
+    await new StoreImport(core, { raiseFence: async (floor) => core.engine.raiseFence(floor) }, plan).start()
     const fence = await nodes.stores[0].lock('job', (lock) => lock.fence)
     expect(fence).toBeGreaterThan(plan.fence)
     expect(fence).toBeLessThan((Date.now() + 1000) * 1000)
@@ -170,11 +170,11 @@ describeServer(REDIS, 'the driver', (shared) => {
     }
   })
 
-  it("ignores other clients' settings in a URL, and warns about a prefix or an unused security setting", async () => {
-    const query = 'prefix=shop:&connectTimeout=5000&pool_size=3&family=0&keyPrefix=app:&ssl_cert_reqs=required'
+  it("ignores other clients' settings in a URL, and warns about an unused security setting", async () => {
+    const query = 'connectTimeout=5000&pool_size=3&family=0&keyPrefix=app:&ssl_cert_reqs=required'
     await using nodes = await readyStores([redis(`${server().url}/3?${query}`)], { name: 'url' })
     expect(await server().command('-n', '3', 'exists', 'app:tsunagi:{url}')).toBe('1')
-    expect(nodes.warnings).toEqual([expect.stringContaining('?prefix='), expect.stringContaining('rediss://')])
+    expect(nodes.warnings).toEqual([expect.stringContaining('rediss://')])
   })
 
   it('verifies the certificate as the URL or the options say, and survives failed handshakes', async () => {

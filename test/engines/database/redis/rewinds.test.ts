@@ -1,13 +1,16 @@
 /** @module-tag long */
 import { once } from 'node:events'
 import { expect, it } from 'vitest'
+import { systemClock } from '../../../../src/base/clock.ts'
+import { silentLogger } from '../../../../src/base/logger.ts'
 import { redis } from '../../../../src/engines/database/redis/index.ts'
 import { aborted } from '../../../../src/store/locks/roles.ts'
 import { storeInternals } from '../../../../src/store/store.ts'
+import { startCluster } from '../../../../src/testing/cluster.ts'
 import { RedisServer } from '../../../support/redis-server.ts'
 import { describeTools } from '../../../support/tools.ts'
 import { FaultyProxy } from '../faulty-proxy.ts'
-import { holdLock, openStores, readyStores } from '../servers.ts'
+import { holdLock, openStores, readyStores, sessionOf } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
 const OPTIONS = { name: 'shop', lease: 60_000 }
@@ -17,6 +20,13 @@ const settings = { 'enable-debug-command': 'local' }
 async function saveForReload(server: RedisServer) {
   await server.command('save')
   return () => server.command('debug', 'reload', 'nosave')
+}
+
+async function deleteOwned(server: RedisServer): Promise<void> {
+  // A session learns of its node's key with its next heartbeat.
+  await server.waitFor(/(isListed\\xc3[\s\S]*){2}/, '--no-raw', 'hvals', 'tsunagi:{shop}:sessions')
+  const keys = (await server.command('keys', '*:owned:*')).split('\n')
+  await server.command('del', 'tsunagi:{shop}:entries', ...keys)
 }
 
 const startSentinel = ({ port }: RedisServer) =>
@@ -32,6 +42,7 @@ describeTools('Redis: rewinds', ['redis-server'], () => {
     ['a reload that closes no connection', 'saved', saveForReload],
     ['a flush', undefined, async (server) => () => server.command('flushall')],
     ['the deletion of the values', undefined, async (server) => () => server.command('del', 'tsunagi:{shop}:entries')],
+    ['the deletion of the values and their owners', undefined, async (server) => () => deleteOwned(server)],
     ['the deletion of the index', undefined, async (server) => () => server.command('del', 'tsunagi:{shop}:keys')],
   ])('reloads, ends watches and locks, and raises fencing tokens after %s', async ([, value, prepare]) => {
     await using server = await RedisServer.start({ settings })
@@ -72,6 +83,34 @@ describeTools('Redis: rewinds', ['redis-server'], () => {
     expect(nodes.cluster.nodes[0].conditions.list()).toMatchObject([{ kind: 'store-rewound' }])
     expect(await copy.get('k', STRICT)).toBeUndefined()
   })
+
+  it.for([
+    ['has restarted', ['store-rewound']],
+    ['has kept running', []],
+  ] as const)(
+    'knows whether a server that has forgotten a node and %s may have lost its writes',
+    async ([event, kinds]) => {
+      await using server = await RedisServer.start({ settings: { appendonly: 'yes', appendfsync: 'always' } })
+      await using proxy = await FaultyProxy.to(server.url)
+      let skippedMs = 0
+      const clock = { now: () => systemClock.now() + skippedMs, after: systemClock.after.bind(systemClock) }
+      await using cluster = await startCluster(1, { clock, logger: silentLogger })
+      const [node] = cluster.nodes
+      const store = node.store({ ...OPTIONS, engine: redis(proxy.url) })
+      await store.put('k', 1)
+      const { joined } = sessionOf(store).ref
+
+      proxy.isolate()
+      await server.command('del', 'tsunagi:{shop}:sessions')
+      if (event === 'has restarted') await server.stop().then(() => server.resume())
+      skippedMs = 84_000
+      proxy.cut()
+      proxy.heal()
+
+      await expect.poll(() => sessionOf(store).ref.joined, EVENTUALLY).toBeGreaterThan(joined)
+      expect(node.conditions.list().flatMap(({ kind }) => (kind === 'store-rewound' ? kind : []))).toEqual(kinds)
+    },
+  )
 
   it('keeps copies, watches and locks across a restart that loses nothing', async () => {
     await using server = await RedisServer.start({ settings: { appendonly: 'yes', appendfsync: 'always' } })

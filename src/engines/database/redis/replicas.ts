@@ -1,0 +1,98 @@
+// Redis replicates asynchronously, and a primary that is cut off keeps answering while a replica takes its place. So no
+// reply is used until every live replica has confirmed a write that followed its request. That shows two things: the
+// replicas have whatever the request wrote or read, and none of them had been promoted when the request ran.
+
+import { coalesce } from '../coalesce.ts'
+import { type ConnectContext, UnconfirmedError } from '../driver.ts'
+import { type Client, isErrorReply } from './client.ts'
+
+/** `WAIT` blocks its connection, so it may take only this fraction of the shortest heartbeat interval. */
+const HEARTBEAT_FRACTION = 0.5
+const MAX_WAIT_MS = 1000
+/** A healthy replica reports its offset every second. */
+const MAX_LAG_SECONDS = 1
+/** The replies of a host or an ACL that does not offer `WAIT`. */
+const REJECTED = /^(NOPERM|ERR unknown command|ERR .*(not (allowed|available|supported)|unsupported|disabled))/i
+
+/**
+ * Confirms one connection's requests with the primary's replicas.
+ *
+ * The number of replicas only rises while a connection lasts, because a primary cannot tell a dead replica from one that
+ * is about to replace it. If too few confirm, the pool reconnects, and the next connection counts them again.
+ */
+export class Replicas {
+  readonly #client: Client
+  readonly #context: ConnectContext
+  readonly #wait: () => Promise<void>
+  readonly #live: number
+  /** A replica that is still receiving its first copy of the data is left out, or it could hold up writes for minutes. */
+  #required: number
+  #isWaitRejected = false
+
+  /**
+   * @param live the number of replicas that most Sentinels or the cluster's majority have not declared dead, if known
+   * @param info the primary's reply to `INFO`
+   * @param touch sends a write that changes nothing. `WAIT` would return at once on a connection that has only read
+   */
+  constructor(
+    client: Client,
+    context: ConnectContext,
+    { live, info }: { readonly live: number | undefined; readonly info: string },
+    touch: () => Promise<unknown>,
+  ) {
+    this.#client = client
+    this.#context = context
+    this.#live = live ?? 0
+    this.#required = live === undefined ? readReplicas(info).online : 0
+    this.update(info)
+    // The requests that are sent during one `WAIT` share the next, so that waits never pile up behind a dead replica.
+    this.#wait = coalesce(() => this.#touchAndWait(touch))
+  }
+
+  /** Takes the reply to a request that has just been sent, and delays it until it is confirmed. @throws UnconfirmedError */
+  confirm<T>(reply: Promise<T>): Promise<T> {
+    if (this.#required === 0 || this.#isWaitRejected) return reply
+    const confirmed = this.#wait()
+    // The request's own error says more, such as that it was certainly not applied.
+    confirmed.catch(() => {})
+    return reply.then((value) => confirmed.then(() => value))
+  }
+
+  /** Starts to wait for the replicas that have joined. @param info the reply to `INFO replication`, if it lists any */
+  update(info: string): void {
+    const { syncing, current } = readReplicas(info)
+    this.#required = Math.max(this.#required, this.#live - syncing, current)
+  }
+
+  async #touchAndWait(touch: () => Promise<unknown>): Promise<void> {
+    const required = this.#required
+    const timeoutMs = Math.ceil(Math.min(this.#context.heartbeatMs() * HEARTBEAT_FRACTION, MAX_WAIT_MS))
+    const wait = () =>
+      this.#client.call('wait', `${required}`, `${timeoutMs}`).then(Number, (error: unknown) => {
+        if (!isErrorReply(error) || !REJECTED.test(error.message)) throw error
+        this.#isWaitRejected = true
+        this.#context.warn('it rejects WAIT, so a failover can lose acknowledged writes and grant a lock twice')
+        return required
+      })
+
+    // An error reply must not pass for the request's own, which could claim that the request was not applied.
+    const [, count] = await Promise.all([touch(), wait()]).catch((error: unknown) => {
+      throw isErrorReply(error) ? new Error(error.message) : error
+    })
+    if (count >= required) return
+    throw new UnconfirmedError(
+      `${count} of its ${required} replicas confirmed a request within ${timeoutMs} ms, so a replica is down or ` +
+        'lagging, or the primary is cut off',
+    )
+  }
+}
+
+/** Counts the replicas that a primary lists: those without its data yet, those with it, and those that also respond. */
+function readReplicas(info: string): { syncing: number; online: number; current: number } {
+  const primaryOffset = Number(/^master_repl_offset:(\d+)/m.exec(info)?.[1])
+  const all = [...info.matchAll(/^slave\d+:.*\bstate=(\w+),offset=(\d+),lag=(\d+)/gm)]
+  // A replica is `online` as soon as the transfer ends, but reports no offset until it has loaded the data.
+  const online = all.filter(([, state, offset]) => state === 'online' && (offset !== '0' || primaryOffset === 0))
+  const current = online.filter(([, , , lag]) => Number(lag) <= MAX_LAG_SECONDS)
+  return { syncing: all.length - online.length, online: online.length, current: current.length }
+}

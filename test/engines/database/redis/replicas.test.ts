@@ -1,0 +1,201 @@
+/** @module-tag long */
+import { expect, it, vi } from 'vitest'
+import { redis } from '../../../../src/engines/database/redis/index.ts'
+import type { Store } from '../../../../src/store/index.ts'
+import { aborted } from '../../../../src/store/locks/roles.ts'
+import { RedisCluster } from '../../../support/redis-cluster.ts'
+import { RedisServer } from '../../../support/redis-server.ts'
+import { describeTools } from '../../../support/tools.ts'
+import { holdLock, readyStores, sessionOf } from '../servers.ts'
+import { EVENTUALLY } from '../workload.ts'
+
+const settings = { appendonly: 'yes', appendfsync: 'always', 'repl-ping-replica-period': '1' }
+const SHOP = { name: 'a', heartbeat: 1000, lease: 120_000 }
+const BRIEFLY = { timeout: 3000 }
+const PATIENTLY = { timeout: 60_000 }
+const TIMEOUT = { code: 'ERR_TIMEOUT' }
+
+/** The primary then lists no replica, as after a partition, although the replica is alive and could take over. */
+async function cutReplication(primary: RedisServer): Promise<void> {
+  await primary.command('acl', 'setuser', 'default', '-psync', '-sync')
+  await primary.command('client', 'kill', 'type', 'replica')
+}
+
+async function expectNoAnswers(store: Store): Promise<void> {
+  const calls = [store.put('k', 'unconfirmed', BRIEFLY), store.get('other', { consistent: true, ...BRIEFLY })]
+  expect(await Promise.allSettled(calls)).toMatchObject([{ reason: TIMEOUT }, { reason: TIMEOUT }])
+}
+
+for (const program of ['redis-server', 'valkey-server'] as const) {
+  const start = () => RedisServer.start({ program, settings })
+
+  describeTools(`a single ${program} and its replicas`, [program], () => {
+    it('acknowledges nothing while a replica is silent, and then applies each write once', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      await using nodes = await readyStores([redis(primary.url), redis(primary.url)], { ...SHOP, lease: 4000 })
+      const [remote, copy] = nodes.stores
+      const { signal } = await holdLock(remote, 'job')
+
+      replica.freezeAll()
+      const increment = remote.increment('n', 1, PATIENTLY)
+      await Promise.all([expectNoAnswers(remote), expectNoAnswers(copy), aborted(signal)])
+      expect(copy.peek('n'), 'a copy has only confirmed writes').toBeUndefined()
+      await expect.poll(() => nodes.warnings.join(), EVENTUALLY).toMatch(/waiting for its replicas: 0 of its 1/)
+
+      await replica.resume()
+      expect([await increment, await copy.get('n', { consistent: true, ...PATIENTLY })]).toEqual([1, 1])
+    })
+
+    it('waits for a replica that joins later, and keeps writing and its locks once that replica is dead', async () => {
+      await using primary = await start()
+      await using nodes = await readyStores([redis(primary.url)], SHOP)
+      const [store] = nodes.stores
+      const { signal } = await holdLock(store, 'job')
+      expect(await primary.command('info', 'commandstats')).not.toContain('cmdstat_wait')
+
+      await using replica = await primary.replica()
+      await expect.poll(() => primary.command('info', 'commandstats'), { timeout: 20_000 }).toContain('cmdstat_wait')
+      await replica.kill()
+      expect([await store.increment('n', 1, PATIENTLY), signal.aborted]).toEqual([1, false])
+    })
+
+    it('does not wait for a replica that has yet to receive the data', async () => {
+      await using primary = await start()
+      await using replica = await start()
+      await primary.command('config', 'set', 'repl-diskless-sync-delay', '600')
+      await replica.command('replicaof', primary.host, `${primary.port}`)
+      await primary.waitFor(/state=wait_bgsave/, 'info', 'replication')
+
+      await using nodes = await readyStores([redis(primary.url)], SHOP)
+      expect(await nodes.stores[0].increment('n')).toBe(1)
+    })
+
+    it('says what is at risk if the server rejects WAIT', async () => {
+      await using primary = await start()
+      await using _replica = await primary.replica()
+      await primary.command('acl', 'setuser', 'default', '-wait')
+      await using nodes = await readyStores([redis(primary.url)], SHOP)
+
+      expect(await nodes.stores[0].increment('n')).toBe(1)
+      await expect.poll(() => nodes.warnings, { timeout: 20_000 }).toEqual([expect.stringContaining('rejects WAIT')])
+    })
+  })
+
+  describeTools(`${program} with Sentinels`, [program], () => {
+    it('waits for a replica that the primary has lost, until most Sentinels consider it dead', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      const startSentinel = () =>
+        RedisServer.start({ program, sentinel: `sentinel monitor shop 127.0.0.1 ${primary.port} 3\n` })
+      await using first = await startSentinel()
+      await using second = await startSentinel()
+      await using third = await startSentinel()
+      const all = [first, second, third]
+      for (const it of all) await it.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
+      const client = { name: 'shop', sentinels: all.map(({ host, port }) => ({ host, port })) }
+      await using nodes = await readyStores([redis('redis://shop', { client })], SHOP)
+      const giveUpReplica = async (sentinel: RedisServer): Promise<void> => {
+        await sentinel.command('sentinel', 'set', 'shop', 'down-after-milliseconds', '1500')
+        await sentinel.waitFor(/s_down/, 'sentinel', 'replicas', 'shop')
+      }
+
+      await replica.kill()
+      await giveUpReplica(first)
+      await expectNoAnswers(nodes.stores[0])
+
+      await giveUpReplica(second)
+      expect(await nodes.stores[0].increment('n', 1, PATIENTLY)).toBe(1)
+    })
+
+    it('does not wait for the dead primary that a failover lists as a replica', async () => {
+      await using primary = await start()
+      await using _replica = await primary.replica()
+      const config = `sentinel monitor shop 127.0.0.1 ${primary.port} 1\nsentinel down-after-milliseconds shop 600000\n`
+      await using sentinel = await RedisServer.start({ program, sentinel: config })
+      await sentinel.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
+      const client = { name: 'shop', sentinels: [{ host: sentinel.host, port: sentinel.port }] }
+      await using nodes = await readyStores([redis('redis://shop', { client })], SHOP)
+      await nodes.stores[0].increment('n')
+
+      await primary.kill()
+      await sentinel.waitFor(/^OK/, 'sentinel', 'failover', 'shop')
+      expect(await nodes.stores[0].increment('n', 1, PATIENTLY)).toBe(2)
+    })
+  })
+
+  describeTools(`a cluster of ${program} and its replicas`, [program], () => {
+    it('acknowledges nothing that a live replica lacks, so a failover loses no write', async () => {
+      await using servers = await RedisCluster.start({ program, settings })
+      await using nodes = await readyStores([redis(servers.url), redis(servers.url)], SHOP)
+      const [remote, copy] = nodes.stores
+      const primary = await servers.primaryOf('a')
+      await remote.increment('n')
+
+      await cutReplication(primary)
+      const increment = remote.increment('n', 1, PATIENTLY)
+      await expectNoAnswers(copy)
+      await servers.fail(primary)
+
+      expect([await increment, await copy.increment('n', 1, PATIENTLY)]).toEqual([2, 3])
+      for (const node of nodes.cluster.nodes) expect(node.conditions.has('store-rewound')).toBe(false)
+    })
+
+    it.for(['kill', 'freeze'] as const)('continues once the cluster has noticed the %s of a replica', async (how) => {
+      await using servers = await RedisCluster.start({ program, settings })
+      await using nodes = await readyStores([redis(servers.url)], SHOP)
+      const [store] = nodes.stores
+      const primary = await servers.primaryOf('a')
+      const { signal } = await holdLock(store, 'job')
+
+      await servers.fail(await servers.replicaOf(primary), how)
+      expect([await store.increment('n', 1, { timeout: 30_000 }), signal.aborted]).toEqual([1, false])
+      expect(await primary.command('cluster', 'nodes')).toContain('slave,fail ')
+
+      await servers.recover()
+      await primary.command('config', 'resetstat')
+      await vi.waitUntil(async () => {
+        await sessionOf(store)
+          .renew()
+          .catch(() => {})
+        return (await primary.command('info', 'commandstats')).includes('cmdstat_wait')
+      }, EVENTUALLY)
+    })
+  })
+
+  describeTools(`a cluster of ${program} whose primary dies during a migration`, [program], () => {
+    it.for([
+      ['its values', /:(entries|owned)/],
+      ['all its keys', /./],
+    ] as const)('serves no store that has lost %s, until the cluster is repaired', async ([, moved]) => {
+      await using servers = await RedisCluster.start({ program, settings })
+      await using nodes = await readyStores([redis(servers.url)], SHOP)
+      const [store] = nodes.stores
+      await store.increment('invoices', 100)
+      await holdLock(store, 'job')
+
+      const migration = await servers.beginMigration('a')
+      while (await migration.moveKey(moved));
+      const replica = await servers.replicaOf(migration.source)
+      await servers.replicate(migration.source)
+      await servers.fail(migration.source)
+      await replica.waitFor(/^master/, 'role')
+      await replica.waitFor(/cluster_state:ok/, 'cluster', 'info')
+
+      const late = (await nodes.cluster.add()).store({ ...SHOP, engine: redis(replica.url) })
+      const calls = [
+        late.lock('job', BRIEFLY),
+        store.increment('invoices', 1, { timeout: 10_000 }),
+        late.ready({ timeout: 10_000 }),
+      ]
+      const [failed, explained] = [{ status: 'rejected' }, { message: expect.stringContaining('--cluster fix') }]
+      expect(await Promise.allSettled(calls)).toMatchObject([failed, { reason: explained }, { reason: explained }])
+
+      await servers.repair(replica)
+      const read = () => late.get('invoices', { consistent: true }).catch(() => 'refused')
+      await expect.poll(read, EVENTUALLY).toBe(100)
+      await vi.waitFor(() => store.put('k', 1), EVENTUALLY)
+      for (const node of nodes.cluster.nodes) expect(node.conditions.has('store-rewound')).toBe(false)
+    })
+  })
+}
