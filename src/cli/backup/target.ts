@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { rm } from 'node:fs/promises'
+import { hasCode } from '../../base/errors.ts'
 import { visitorName } from '../../base/node-name.ts'
 import { redactUrl } from '../../base/redact.ts'
 import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
@@ -73,8 +74,10 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
   }
 
   const { engine = mesh(), directory: path } = await readTarget(target, options)
+  // An export loads the store, because only a complete copy yields a snapshot. An import needs no copy.
+  const own: StoreOptions = { name: store, ...(engine.keepNone && scratch === undefined && { keep: 'none' }) }
   const open = (location: string, directory?: string): Promise<T> =>
-    withOwnStore(engine, { name: store, ...(directory && { directory }) }, timeout, (it) => action(it, location))
+    withOwnStore(engine, { ...own, ...(directory && { directory }) }, timeout, (it) => action(it, location))
   if (path === undefined) return await open(redactUrl(target))
 
   const directory = findStoreDirectory(path, store)
@@ -107,13 +110,16 @@ async function withOwnStore<T>(
       ...options,
       // Functions keep their original submitter, and each node decides whether to trust it when it loads them.
       engine: { ...engine, open: (context) => engine.open({ ...context, admit: undefined }) },
-      ...(engine.keepNone && { keep: 'none' }),
     })
     const { core } = storeInternals(store)
     // Loading a large directory can take longer than any sensible timeout.
     core.finishLoading()
     // `store.ready` would wait for the interrupted import that this command may have come to finish.
-    await core.engine.ready({ timeout })
+    await core.engine.ready({ timeout }).catch((error: unknown) => {
+      // Once a server has answered, the default timeout lets a load continue for as long as it makes progress.
+      if (!hasCode(error, 'ERR_TIMEOUT') || core.engine.status().server?.id === undefined) throw error
+      return core.engine.ready()
+    })
     return await action(localSteps(core, { raiseFence: async (floor) => core.engine.raiseFence(floor) }))
   } finally {
     await node.close()

@@ -26,7 +26,7 @@ const MAX_PAGE_ENTRIES = 1000
 const MAX_PAGE_LENGTH = 1024 * 1024
 
 /** Whether a key means anything in another store. Roles belong to processes, and branches list this store's versions. */
-function isPortableKey(key: string): boolean {
+export function isPortableKey(key: string): boolean {
   if (isRoleKey(key) || key.startsWith(HIDDEN_PREFIX)) return false
   return !(key.startsWith(SERVICE_PREFIX) && key.endsWith(`\0${BRANCHES}`))
 }

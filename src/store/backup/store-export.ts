@@ -1,10 +1,9 @@
-import { RECORD_PREFIX, STORAGE_PREFIX } from '../engine/actor-keys.ts'
-import type { Entry } from '../engine/engine.ts'
-import { EXPORT_PROBE_KEY, IMPORT_MARKER_KEY, serviceHeadKey, splitStateKey } from '../engine/service-keys.ts'
+import { abortable, addAbortCallback } from '../../base/wait.ts'
+import type { Entry, RemoteValues } from '../engine/engine.ts'
+import { EXPORT_PROBE_KEY, IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
 import { toFencingToken } from '../engine/version.ts'
 import type { StoreCore } from '../values/store-core.ts'
-import { readActor } from './actor-export.ts'
-import { type BackupEntry, backupError, isPortable, paginate, toBackupEntry } from './backup-entry.ts'
+import { type BackupEntry, backupError, isPortable, isPortableKey, paginate, toBackupEntry } from './backup-entry.ts'
 
 /** What is known about an export when it starts. */
 export interface ExportInfo {
@@ -23,7 +22,7 @@ export interface StoreExport {
 
 /**
  * Starts an export. A node that keeps all values exports a point-in-time snapshot. With `keep: 'none'`, the server is
- * scanned page by page, and the export fails if that may have torn a service's state.
+ * scanned page by page, and the export fails if a key changes meanwhile.
  *
  * @throws TsunagiError `ERR_BACKUP`; the same errors as `store.ready`
  */
@@ -39,7 +38,7 @@ export async function startExport(core: StoreCore): Promise<StoreExport> {
   }
 
   const info = { engine: engine.name, fence: await currentFence(core) }
-  if (core.remote !== undefined) return { info, pages: paginate(scanServer(core, info.fence)) }
+  if (core.remote !== undefined) return { info, pages: paginate(scanServer(core, core.remote)) }
   const { total, entries } = takeSnapshot(core)
   return { info: { ...info, total }, pages: paginate(entries) }
 }
@@ -75,23 +74,29 @@ function takeSnapshot(core: StoreCore): { total: number; entries: AsyncIterable<
   return { total: keys.length, entries: entries() }
 }
 
-async function* scanServer(core: StoreCore, startFence: number): AsyncGenerator<BackupEntry> {
-  const headKeys = new Set<string>()
-  for await (const [key, entry] of core.scan('')) {
-    // An actor's storage is exported with its record.
-    if (!isPortable(key, entry) || key.startsWith(STORAGE_PREFIX)) continue
-    const headKey = serviceHeadKey(key)
-    if (headKey !== undefined) headKeys.add(headKey)
-    if (key.startsWith(RECORD_PREFIX))
-      for (const each of await readActor(core, key, entry)) yield toBackupEntry(...each)
-    else yield toBackupEntry(key, entry)
-  }
+/**
+ * A scan takes many requests, so it is a snapshot only if nothing changes meanwhile. Versions would not reveal a deletion,
+ * so the scan is that of a watch, which receives every change.
+ */
+async function* scanServer(core: StoreCore, remote: RemoteValues): AsyncGenerator<BackupEntry> {
+  const watch = new AbortController()
+  const stopListening = core.onChange(({ key, entry, cause }) => {
+    if (cause === 'expire' || !(entry === undefined ? isPortableKey(key) : isPortable(key, entry))) return
+    const advice = "export it by its server's URL, or from a node that keeps all values"
+    watch.abort(backupError(`the store ${core.options.name} changed during the export: ${advice}`))
+  })
+  // An abandoned export never reaches the `finally` block, so the next change must end its watch.
+  addAbortCallback(watch.signal, stopListening)
 
-  // A service writes its head with every change, so an old head proves that the scan saw one consistent state.
-  for (const key of headKeys) {
-    const head = await core.read(key)
-    if (head === undefined || toFencingToken(head.version) <= startFence) continue
-    const advice = 'stop the service, or export from a node that keeps all values'
-    throw backupError(`the state of the service ${splitStateKey(key)[0]} changed during the export: ${advice}`)
+  try {
+    const pages = remote.watch('', { signal: watch.signal, onGap: (error) => watch.abort(error) })
+    for (let page = await pages.next(); !page.done; page = await pages.next()) {
+      watch.signal.throwIfAborted()
+      for (const [key, entry] of page.value) if (isPortable(key, entry)) yield toBackupEntry(key, entry)
+    }
+    await abortable(core.engine.catchUp(watch.signal), watch.signal)
+    watch.signal.throwIfAborted()
+  } finally {
+    watch.abort()
   }
 }

@@ -5,7 +5,7 @@ import { startExport } from '../../../src/store/backup/store-export.ts'
 import { StoreImport } from '../../../src/store/backup/store-import.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
-import type { TestClusterOptions } from '../../../src/testing/cluster.ts'
+import { startCluster, type TestClusterOptions } from '../../../src/testing/cluster.ts'
 import { describeServer, POSTGRES, REDIS } from '../../engines/database/servers.ts'
 import { EVENTUALLY, range, startHosts } from '../hosts.ts'
 import { collect } from '../observed-host.ts'
@@ -118,12 +118,17 @@ function testEngine(options: () => TestClusterOptions): void {
     const [{ host, shelf }, target] = [await start(options()), await start()]
     await shelf.write(withKeys(MANY))
     await shelf.advance()
+    // A host on a server keeps no values, so the export loads them, as the command does.
+    await using others = await startCluster(1, options())
+    const { name } = coreOf(host).options
+    const source =
+      coreOf(host).remote === undefined ? coreOf(host) : storeInternals(others.nodes[0].store({ name })).core
 
     let isExporting = true
     const busy = (async () => {
       while (isExporting) await shelf.advance()
     })()
-    const { info, pages } = await startExport(coreOf(host))
+    const { info, pages } = await startExport(source)
     const entries = (await collect(pages)).flat()
     isExporting = false
     await busy

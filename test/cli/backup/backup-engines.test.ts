@@ -1,4 +1,5 @@
 /** @module-tag long */
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
@@ -35,9 +36,10 @@ async function countIntactSessions(store: Store): Promise<number> {
   return count
 }
 
-/** Starts the built command. Except with a directory, its heap is smaller than 100,000 sessions. */
+/** Starts the built command. Unless it loads the store, its heap is smaller than 100,000 sessions. */
 function start(cluster: Cluster, command: string, target: string, ...args: string[]) {
-  const env = target.startsWith('file:') ? {} : { NODE_OPTIONS: '--max-old-space-size=64' }
+  const loadsStore = target.startsWith('file:') || (command === 'export' && target.includes('://'))
+  const env = loadsStore ? {} : { NODE_OPTIONS: '--max-old-space-size=64' }
   return launch(['store', command, target, ...args], { epmdPort: cluster.epmdPort, cookie: cluster.cookie, env })
 }
 
@@ -134,21 +136,57 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await countIntactSessions(target)).toBe(10_000)
     })
 
-    it("an export that scans the server fails if a service's state changes meanwhile", async () => {
+    it.for<[string, (store: Store) => Promise<unknown>]>([
+      ['changes', (store) => store.put('session 0', 'new')],
+      ['is deleted', (store) => store.delete('session 0')],
+    ])('an export that scans the server fails if a key %s meanwhile', async ([name, change]) => {
       await using cluster = await Cluster.create()
       const app = await cluster.start('app', { stores: server().url })
-      app.store({ name: 'busy' }).service('counter', (state) => ({ handleCall: (n) => void state.set('last', n) }))
-      await app.service('counter').call(1, wait)
-      const reader = await cluster.start('reader', { stores: server().url })
-      reader.store({ name: 'busy', keep: 'none' })
+      const store = app.store({ name, keep: 'none' })
+      await addSessions(store, 3000)
 
-      const exporting = inProcess(reader, async (self) => {
-        const session = await remoteSteps(self, reader.name, 'busy', wait.timeout)
-        await session.startExport()
-        await app.service('counter').call(2, wait)
-        await session.readPage()
+      const exportWhile = (work: () => Promise<unknown>) =>
+        inProcess(app, async (self) => {
+          const session = await remoteSteps(self, app.name, name, wait.timeout)
+          await session.startExport()
+          let count = (await session.readPage()).length
+          await work()
+          for (let page = await session.readPage(); page.length > 0; page = await session.readPage())
+            count += page.length
+          return count
+        })
+      expect(await exportWhile(() => nextFence(store))).toBe(3000)
+      await expect(exportWhile(() => change(store))).rejects.toThrow('changed during the export')
+    })
+
+    it('an export by URL has all or nothing of each atomic write', async () => {
+      using home = new Home()
+      await using cluster = await Cluster.create()
+      const store = (await cluster.start('app', { stores: server().url })).store({ name: 'atomic', keep: 'none' })
+      await addSessions(store, 3000)
+      const move = (round: number) =>
+        store.putMany(
+          ['a', 'z'].map((key) => [key, round] as const),
+          wait,
+        )
+      await move(0)
+
+      let isExporting = true
+      const moving = (async () => {
+        for (let round = 1; isExporting; round++) await move(round)
+      })()
+      const file = join(home.path, 'backup')
+      await succeed(cluster, 'export', server().url, file, '--store', 'atomic').finally(() => {
+        isExporting = false
       })
-      await expect(exporting).rejects.toThrow('the state of the service counter changed during the export')
+      await moving
+
+      const entries = readFileSync(file, 'utf8')
+        .trim()
+        .split('\n')
+        .map((line) => JSON.parse(line))
+      const [first, last] = ['a', 'z'].map((name) => entries.find(({ key }) => key === name).value)
+      expect(last).toBe(first)
     })
   })
 }
