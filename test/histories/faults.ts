@@ -3,6 +3,7 @@ import type { FileFault } from '../support/faulty-disk.ts'
 import type { Random } from '../support/random.ts'
 import { type Cluster, SERVER_HOST } from './cluster.ts'
 import { now } from './history.ts'
+import { addressOf } from './network.ts'
 
 type Nodes = readonly [victim: number, ...others: number[]]
 
@@ -108,6 +109,18 @@ const FAULTS = {
   },
   async killPrimary({ server }, _nodes, random) {
     await server?.shards?.killPrimary(random.pick(STORES))
+  },
+  /** One node still reaches the old primary, while the others move on to its replica. */
+  async isolateWithPrimary({ network, server }, [victim], random) {
+    await server?.shards?.isolatePrimary(random.pick(STORES), (primary) => {
+      network.isolate([primary, addressOf(victim)])
+      return () => sleep(3000 + random.below(6000)).then(() => network.heal())
+    })
+  },
+  /** A store has about eight keys, so sometimes all of them have moved. */
+  async crashInMigration({ server }, _nodes, random) {
+    const pause = () => sleep(3000 + random.below(6000))
+    await server?.shards?.crashInMigration(random.pick(STORES), 1 + random.below(10), pause)
   },
 
   lockTable: (cluster, _nodes, random) => holdLocks(cluster, LOCK_TABLE, random),

@@ -20,6 +20,9 @@ export function addressOf(host: number): string {
   return `10.84.0.${host}`
 }
 
+/** The last host also has this many of the following addresses, so that each of its servers can have its own. */
+const SPARE_ADDRESSES = 6
+
 /** One network namespace per host, joined by a switch and isolated from the machine. Hosts are numbered from 1. */
 export class Network implements Disposable {
   readonly #prefix = `tsu${process.pid}-history${++created}`
@@ -37,6 +40,8 @@ export class Network implements Disposable {
       this.#ip(SWITCH, cable, `link set port${host} master switch up`)
       this.#ip(host, `addr add ${addressOf(host)}/24 dev eth0`, 'link set eth0 up', 'link set lo up')
     }
+    const [, ...spares] = this.#addressesOf(hosts.at(-1) as number)
+    this.#ip(hosts.at(-1) as number, ...spares.map((address) => `addr add ${address}/24 dev eth0`))
   }
 
   /** The command prefix that runs a program on a host. */
@@ -46,7 +51,7 @@ export class Network implements Disposable {
 
   /** Makes each of `hosts` block `peers`, until {@link Network.heal}. */
   block(hosts: readonly number[], peers: readonly number[], how: Block): void {
-    const addresses = `{ ${peers.map(addressOf)} }`
+    const addresses = `{ ${peers.flatMap((peer) => this.#addressesOf(peer))} }`
     const reject = 'tcp flags & rst == 0 reject with tcp reset'
     const rule = {
       drop: `input ip saddr ${addresses} drop`,
@@ -65,6 +70,17 @@ export class Network implements Disposable {
     this.block(right, left, how)
   }
 
+  /** Drops all traffic between these addresses and all others, even within a host. */
+  isolate(addresses: readonly string[]): void {
+    const inside = `{ ${addresses} }`
+    const others = this.#hosts.flatMap((host) => this.#addressesOf(host)).filter((it) => !addresses.includes(it))
+    const rules = [`saddr ${inside} ip daddr { ${others} }`, `saddr { ${others} } ip daddr ${inside}`]
+    for (const host of this.#hosts) {
+      this.#nft(host, [CHAINS, ...rules.map((rule) => `add rule ip faults input ip ${rule} drop`)].join('\n'))
+      this.#blocking.add(host)
+    }
+  }
+
   heal(): void {
     for (const host of this.#blocking) this.#nft(host, 'delete table ip faults')
     this.#blocking.clear()
@@ -73,6 +89,11 @@ export class Network implements Disposable {
   [Symbol.dispose](): void {
     live.delete(this)
     for (const host of [SWITCH, ...this.#hosts]) spawnSync('ip', ['netns', 'del', this.#name(host)])
+  }
+
+  #addressesOf(host: number): string[] {
+    const spares = host === this.#hosts.at(-1) ? SPARE_ADDRESSES : 0
+    return Array.from({ length: 1 + spares }, (_, i) => addressOf(host + i))
   }
 
   #ip(host: number, ...commands: readonly string[]): void {

@@ -36,6 +36,14 @@ export interface Shards {
   switchOver(store: string): Promise<void>
   /** Kills the primary at a moment when its replica has every write, and lets the replica take over. */
   killPrimary(store: string): Promise<void>
+  /**
+   * Lets a replica take over from a primary that keeps running.
+   *
+   * @param isolate cuts the primary's address off, and returns a function that waits for a while and then reconnects it
+   */
+  isolatePrimary(store: string, isolate: (address: string) => () => Promise<void>): Promise<void>
+  /** Kills the primary once `keys` of the store's keys have left it, and repairs the cluster after `pause`. */
+  crashInMigration(store: string, keys: number, pause: () => Promise<unknown>): Promise<void>
 }
 
 export type StartServer = (address: string, within: readonly string[]) => Promise<Server>
@@ -109,13 +117,21 @@ export const startRedis: StartServer = async (address, within) => {
 export function startRedisCluster(program: 'redis-server' | 'valkey-server'): StartServer {
   return async (address, within) => {
     const settings = { ...redisSettings(address), 'cluster-replica-no-failover': 'yes' }
-    const cluster = await RedisCluster.start({ program, settings, within })
+    // Each server has its own address, also for its outgoing connections, so that a partition can single it out.
+    const settingsOf = async (index: number) => {
+      const own = address.replace(/\d+$/, (host) => `${Number(host) + 1 + index}`)
+      return { bind: own, 'bind-source-addr': own }
+    }
+    const cluster = await RedisCluster.start({ program, settings, settingsOf, within })
     const failAll = async (servers: readonly RedisServer[], how: 'kill' | 'stop'): Promise<void> => {
       await Promise.all(servers.map((server) => cluster.fail(server, how)))
     }
     const replace = async (primary: RedisServer): Promise<void> => {
       const replica = await cluster.replicaOf(primary)
       await cluster.fail(primary)
+      await promote(replica)
+    }
+    const promote = async (replica: RedisServer): Promise<void> => {
       await replica.command('config', 'set', 'cluster-replica-no-failover', 'no')
       await replica.waitFor(/^master/, 'role')
       await replica.command('config', 'set', 'cluster-replica-no-failover', 'yes')
@@ -149,6 +165,22 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
           await primary.command('client', 'pause', '600000', 'write')
           await cluster.replicate(primary)
           await replace(primary)
+          await cluster.recover()
+        },
+        async isolatePrimary(store, isolate) {
+          const primary = await cluster.primaryOf(store)
+          const replica = await cluster.replicaOf(primary)
+          const heal = isolate(primary.address)
+          await promote(replica)
+          await heal()
+          await cluster.settle()
+        },
+        async crashInMigration(store, keys, pause) {
+          const migration = await cluster.beginMigration(store)
+          for (let moved = 0; moved < keys; moved++) await migration.moveKey()
+          await replace(migration.source)
+          await pause()
+          await cluster.repair(migration.target)
           await cluster.recover()
         },
       },

@@ -16,7 +16,15 @@ const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', '
 const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
 const DATABASE_FAULTS = ['restartServer', 'restoreServer', 'failOverServer'] as const
 const POSTGRES_FAULTS = ['lockTable', 'lockRows', 'statementTimeouts', 'poolerErrors'] as const
-const SHARD_FAULTS = ['reshard', 'reshardSlowly', 'switchOver', 'killPrimary', 'failOverServer'] as const
+const SHARD_FAULTS = [
+  'reshard',
+  'reshardSlowly',
+  'switchOver',
+  'killPrimary',
+  'failOverServer',
+  'isolateWithPrimary',
+  'crashInMigration',
+] as const
 const DISK_FAULTS = ['wipe', 'diskError', 'diskStall', 'allDisks'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 const EMBEDDED_FAULTS = [...DURABLE_FAULTS, ...DISK_FAULTS] as const
