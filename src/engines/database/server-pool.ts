@@ -364,7 +364,9 @@ export class ServerPool {
 function describeOutage(error: unknown, reason: string, failure: Failure): string {
   if (failure === 'busy') return 'is busy'
   if (error instanceof UnconfirmedError) return 'is waiting for its replicas'
-  if (error instanceof PasswordError || reason.includes(REFUSED_LOGIN_ADVICE)) return 'needs a valid password'
+  // The PostgreSQL client keeps only the message of an error.
+  const lacksPassword = error instanceof PasswordError || reason.startsWith('the password function')
+  if (lacksPassword || reason.includes(REFUSED_LOGIN_ADVICE)) return 'needs a valid password'
   // A Redis primary that has too few replicas still serves reads.
   return /read.?only|^NOREPLICAS/i.test(reason) ? 'is read-only' : 'is unreachable'
 }
