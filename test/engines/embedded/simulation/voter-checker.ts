@@ -83,8 +83,8 @@ class VoterSchedule implements SimulationObserver {
   /** The key of each pending write. */
   readonly #pending = new Map<string, string>()
   readonly #acknowledged: string[] = []
-  /** The writes that a clone can undo: see {@link VoterScheduleOptions.splits}. */
-  readonly #exposed = new Set<string>()
+  /** Whether a clone can undo each write, as of its commit: see {@link VoterScheduleOptions.splits}. */
+  readonly #exposed = new Map<string, boolean>()
   readonly #inheriting = new Set<SimulatedProcess>()
   readonly #report: VoterReport = {}
   #started = 0
@@ -442,7 +442,7 @@ class VoterSchedule implements SimulationObserver {
     for (const { client } of silent) this.#fail(`${client} gives no reason`)
     for (const key of this.#acknowledged) {
       if (this.#directories.some(({ disk }) => disk.has(key))) continue
-      if (!this.#exposed.has(key)) this.#fail(`${key} is on no disk`)
+      if (!this.#exposed.get(key)) this.#fail(`${key} is on no disk`)
       this.#count('undone by a clone')
     }
   }
@@ -455,8 +455,8 @@ class VoterSchedule implements SimulationObserver {
 
   applied({ client, replica }: SimulatedProcess, { operation, version }: LogEntry): void {
     if (operation.kind === 'configure' && replica.acceptsWrites) this.#count('configurations')
-    if (operation.kind === 'write' && replica.acceptsWrites && !replica.voters.isSole && this.#report.cloned) {
-      for (const { key } of operation.writes) if (!this.#acknowledged.includes(key)) this.#exposed.add(key)
+    for (const { key } of operation.kind === 'write' ? operation.writes : []) {
+      if (!this.#exposed.has(key)) this.#exposed.set(key, this.#report.cloned !== undefined && !replica.voters.isSole)
     }
     // A replica has no store id yet while it reads its disk.
     if (this.#options.splits || replica.storeId === undefined) return
