@@ -1,5 +1,5 @@
 /**
- * `node bench/calls/encryption.mjs [--rounds 3] [--ms 1000]`: the CPU time of calls and messages on both kinds of link,
+ * `node bench/calls/encryption.mjs [--rounds 3] [--ms 1000] [--only tsunagi,json]`: the CPU time on both kinds of link,
  * for Tsunagi and its alternatives. Tsunagi's plain link is the one that it uses within a machine, and its encrypted link
  * is the one that it uses between machines. The others get TLS with a certificate, and their default cipher.
  */
@@ -44,7 +44,11 @@ const contenders = [
 ]
 
 const { values } = parseArgs({
-  options: { rounds: { type: 'string', default: '3' }, ms: { type: 'string', default: '1000' } },
+  options: {
+    rounds: { type: 'string', default: '3' },
+    ms: { type: 'string', default: '1000' },
+    only: { type: 'string' },
+  },
 })
 const results = new Results()
 
@@ -68,6 +72,7 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.once(signal, () =>
 
 for (let round = 1; round <= Number(values.rounds); round++) {
   for (const contender of contenders) {
+    if (values.only?.split(',').includes(contender.name) === false) continue
     const isHere = contender.needs.every(onPath)
     console.error(`${round}/${values.rounds}: ${contender.title}${isHere ? '' : ' is not installed'}`)
     if (!isHere) continue
