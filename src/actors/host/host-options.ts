@@ -41,7 +41,7 @@ export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> 
    */
   readonly turnTimeout?: number
   /**
-   * Milliseconds for which `node.leave()` lets background work finish, before its own deadline starts. Actors with such
+   * Milliseconds for which `node.leave()` lets background work finish, in addition to its deadline. Actors with such
    * work keep answering calls in the meantime. Default 0, and at most a day.
    */
   readonly gracePeriod?: number
