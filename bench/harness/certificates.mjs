@@ -15,7 +15,7 @@ export function makeCertificates(folder) {
   const openssl = (args) => execFileSync('openssl', args, { cwd: folder, stdio: 'ignore' })
   openssl(['req', '-x509', ...key, '-keyout', 'ca.key', '-out', 'ca.crt', '-days', '2', '-subj', '/CN=authority'])
   openssl(['req', ...key, '-keyout', 'node.key', '-out', 'node.csr', '-subj', '/CN=node'])
-  writeFileSync(join(folder, 'names'), 'subjectAltName=IP:127.0.0.1,DNS:127.0.0.1\n')
+  writeFileSync(join(folder, 'names'), 'subjectAltName=IP:127.0.0.1,DNS:127.0.0.1,DNS:localhost\n')
   const signed = ['-CA', 'ca.crt', '-CAkey', 'ca.key', '-CAcreateserial', '-days', '2', '-extfile', 'names']
   openssl(['x509', '-req', '-in', 'node.csr', '-out', 'node.crt', ...signed])
   const both = `{certfile,"${join(folder, 'node.crt')}"},{keyfile,"${join(folder, 'node.key')}"},{cacertfile,"${join(folder, 'ca.crt')}"},{verify,verify_peer}`
