@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { errorMessage, TsunagiError } from '../base/errors.ts'
+import { errorMessage, hasCode, TsunagiError } from '../base/errors.ts'
 import { isCliNode } from '../base/node-name.ts'
 import { printable } from '../base/terminal-text.ts'
 import { FOUNDING } from '../engines/embedded/founding/messages.ts'
@@ -16,6 +16,7 @@ import { report } from './output.ts'
 import { UsageError } from './usage-error.ts'
 
 const POLL_MS = 50
+const LATE_STORES_MS = 3000
 
 interface RecoverOptions extends CliNodeOptions {
   /** Default: every store that has no loader. */
@@ -27,26 +28,51 @@ interface Copy extends CopyReport {
   readonly node: string
 }
 
-/** Implements `tsunagi store recover`. It checks every store before it changes any. */
+/** Implements `tsunagi store recover`. It checks every open store before it changes any. */
 export async function recover(target: string, options: RecoverOptions): Promise<void> {
   const { store: only, timeout, yes } = options
   const run = async (cliNode: LocalNode, node: string): Promise<void> => {
-    const plan = async (): Promise<Copy[]> =>
-      selectStores(await fetchCopies(cliNode, node, timeout), node, only).map(chooseSource)
+    const fetch = (): Promise<Copy[]> => fetchCopies(cliNode, node, timeout)
+    const first = await fetch()
+    checkNeed(first, node, only)
 
-    const sources = await plan()
-    if (!yes) {
-      await confirm(sources)
-      if (!isDeepStrictEqual(await plan(), sources)) throw changedError()
-    }
-    for (const source of sources) {
-      await recoverFrom(cliNode, source, timeout)
-      const { store, missing, isComplete } = source
-      const result = { store, node: source.node, isEmpty: isEmpty(source), missing, mayHaveLostWrites: !isComplete }
-      report(options, result, `recovered ${describe(source)}`)
+    const done = new Set<string>()
+    const plan = (copies: readonly Copy[]): Copy[] =>
+      findLeaderless(copies)
+        .filter((store) => !done.has(store) && (only ?? store) === store)
+        .map((store) => chooseSource(store, copies))
+
+    for (let sources = plan(first); sources.length > 0; ) {
+      if (!yes) {
+        await confirm(sources)
+        if (!isDeepStrictEqual(plan(await fetch()), sources)) throw changedError()
+      }
+      for (const source of sources) {
+        await recoverFrom(cliNode, source, timeout)
+        const { store, missing, isComplete } = source
+        done.add(store)
+        const result = { store, node: source.node, isEmpty: isEmpty(source), missing, mayHaveLostWrites: !isComplete }
+        report(options, result, `recovered ${describe(source)}`)
+      }
+      sources = only === undefined ? await planLateStores(async () => plan(await fetch()), timeout) : []
     }
   }
   await withCliNode(target, options, run, { mesh: true })
+}
+
+/**
+ * An application that awaits its first store opens the others, such as those of its actors and queues, only after that
+ * store's recovery. They then need time to open on every node, and to find out whether they have a quorum.
+ */
+async function planLateStores(plan: () => Promise<Copy[]>, timeout: number): Promise<Copy[]> {
+  for (const end = performance.now() + timeout; ; ) {
+    await sleep(LATE_STORES_MS)
+    try {
+      return await plan()
+    } catch (error) {
+      if (!hasCode(error, 'ERR_NO_QUORUM') || performance.now() >= end) throw error
+    }
+  }
 }
 
 /** @throws UsageError unless the operator agrees */
@@ -83,17 +109,19 @@ async function askCopies(cliNode: LocalNode, node: string, timeout: number): Pro
   return (JSON.parse(String(json)) as CopyReport[]).map((copy) => ({ ...copy, node }))
 }
 
-/** Returns the copies of each store that needs a recovery. */
-function selectStores(copies: readonly Copy[], node: string, only: string | undefined): Copy[][] {
+/** Returns the names of the stores that need a recovery. */
+function findLeaderless(copies: readonly Copy[]): string[] {
+  const names = [...new Set(copies.map(({ store }) => store))]
+  return names.filter((name) => copies.every(({ leader, store }) => store !== name || leader === undefined))
+}
+
+/** @throws TsunagiError if no store needs a recovery */
+function checkNeed(copies: readonly Copy[], node: string, only: string | undefined): void {
   const chosen = copies.filter(({ store }) => only === undefined || store === only)
   if (chosen.length === 0) {
     throw new TsunagiError('ERR_NOPROC', `${node} has no replicated store${only === undefined ? '' : ` named ${only}`}`)
   }
-
-  const names = new Set(chosen.map(({ store }) => store))
-  const stores = Array.from(names, (name) => chosen.filter(({ store }) => store === name))
-  const leaderless = stores.filter((group) => group.every(({ leader }) => leader === undefined))
-  if (leaderless.length > 0) return leaderless
+  if (findLeaderless(chosen).length > 0) return
 
   const leaders = new Set(
     chosen.flatMap(({ leader, store }) => (leader === undefined ? [] : `${leader} leads ${store}`)),
@@ -102,8 +130,9 @@ function selectStores(copies: readonly Copy[], node: string, only: string | unde
 }
 
 /** Returns the copy with the latest log. @throws StoreError if continuing it would drop a write that is within reach */
-function chooseSource(copies: readonly Copy[]): Copy {
-  const refusal = (reason: string): string => `cannot recover ${copies[0]?.store}: ${reason}`
+function chooseSource(store: string, all: readonly Copy[]): Copy {
+  const copies = all.filter((copy) => copy.store === store)
+  const refusal = (reason: string): string => `cannot recover ${store}: ${reason}`
   const isReplaced = ({ storeId = '' }: Copy): boolean => copies.some(({ replaces }) => replaces.includes(storeId))
   const current = copies.filter((copy) => !copy.isSplit && !isReplaced(copy))
   const withData = current.filter((copy) => !isEmpty(copy))
@@ -115,6 +144,16 @@ function chooseSource(copies: readonly Copy[]): Copy {
 
   const blocked = current.find(({ obstacle }) => obstacle !== undefined)
   if (blocked) throw new StoreError('ERR_NO_QUORUM', refusal(`on ${blocked.node}, ${blocked.obstacle}`))
+
+  const isRunningWithoutIt = (name: string): boolean =>
+    all.some(({ node }) => node === name) && !copies.some(({ node }) => node === name)
+  const late = current.flatMap(({ missing }) => missing).find(isRunningWithoutIt)
+  if (late !== undefined) {
+    throw new StoreError(
+      'ERR_NO_QUORUM',
+      refusal(`the voter ${late} is running, but has not opened it. Wait, or stop it`),
+    )
+  }
 
   const byLog = (a: Copy, b: Copy): number => lastOf(b).compare(lastOf(a)) || Number(!b.defect) - Number(!a.defect)
   const [latest] = current.toSorted(byLog) as [Copy]

@@ -2,7 +2,10 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { Queue } from 'bullmq'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
+import { Actor } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { runCommand } from './support.ts'
 
@@ -100,6 +103,43 @@ describe('tsunagi store recover', () => {
     await expect(first.store.put('third', 3)).rejects.toThrow()
     expect(await recover('a')).toMatchObject({ code: 0, text: expect.stringContaining('may be lost') })
   }, 90_000)
+
+  it('also recovers the actors and queues of an application that opens them after its first store', async () => {
+    class Tally extends Actor {
+      state = { count: 0 }
+      add() {
+        return ++this.state.count
+      }
+    }
+    const open = async (node) => {
+      await node.store().ready({ timeout: 60_000 })
+      await node.hostActors({ Tally })
+      const queue = new Queue('emails', { connection: node }, createTsunagiBackend)
+      await queue.add('welcome', {})
+      const counts = [await node.actor('Tally', 'x').add(), await queue.getWaitingCount()]
+      await queue.close()
+      return counts
+    }
+    const launch = (name) => cluster.start(name, { stores: { directory: join(root, name) } })
+
+    // After a gradual shutdown, only the last node has a vote.
+    const [a, b] = [await launch('a'), await launch('b')]
+    await b.connect(a.name)
+    expect([await open(a), await open(b)]).toEqual([
+      [1, 1],
+      [2, 2],
+    ])
+    await a.leave()
+    await b.leave()
+
+    const counts = open(await launch('a'))
+    const { code, text } = await recover('a')
+    expect([code, text.match(/(?<=recovered )\S+/g)], text).toEqual([
+      0,
+      ['tsunagi_store', 'tsunagi_actor_store', 'bullmq'],
+    ])
+    expect(await counts).toEqual([3, 3])
+  }, 120_000)
 
   it('founds an empty store if a listed node rejects the cookie', async () => {
     await cluster.start('other', { cookie: 'another' })
