@@ -11,7 +11,7 @@ import { internalsOf } from '../node/internals.ts'
 import { ClusterModel, OddPairDetector } from './model/cluster-model.ts'
 import type { KnownNode } from './model/known-node.ts'
 import { NodePoller } from './model/node-poller.ts'
-import { isOpenList, redactReport, tokenNeededError } from './model/redaction.ts'
+import { isOpenList, redactReport, redactRoles, tokenNeededError } from './model/redaction.ts'
 import { RequestRouter } from './model/request-router.ts'
 import { createNameFormatter } from './problems/finding.ts'
 import { hasUnhealthyStore } from './problems/store-problems.ts'
@@ -194,6 +194,9 @@ class ClusterObservatory implements Observatory {
   }
 
   page<Q extends PageQuery>(query: Q): Promise<PageOf<Q>> {
+    if (this.#isRedacted && query.list === 'roles') {
+      return redactRoles(query.store, (safe) => this.#requests.page(safe, this.#poller.options)) as Promise<PageOf<Q>>
+    }
     if (this.#isRedacted && !isOpenList(query.list)) return Promise.reject(tokenNeededError())
     return this.#requests.page(query, this.#poller.options)
   }

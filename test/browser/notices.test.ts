@@ -39,24 +39,6 @@ describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () 
     await queue.close()
   })
 
-  it('lists each holder of a lock with its concurrency', { timeout: 180_000 }, async () => {
-    await using cluster = await startCluster(1)
-    const [node] = cluster.nodes
-    await using _first = await node.store().lock('geocoder', { concurrency: 5 })
-    await using _second = await node.store().lock('geocoder', { concurrency: 3 })
-
-    await using dashboard = await openDashboard(node)
-    await using browser = await launchBrowser()
-    await using viewer = await Viewer.open(browser, dashboard.url)
-    await viewer.goTo('store')
-    const limits = () =>
-      viewer
-        .row(/^Locks/, 'geocoder')
-        .locator('td:last-child')
-        .allTextContents()
-    await expect.poll(limits, { timeout: 45_000 }).toEqual(['5', '3'])
-  })
-
   it("lists the application's things first, and wraps names between words", { timeout: 180_000 }, async () => {
     await using cluster = await startCluster(1)
     const [node] = cluster.nodes

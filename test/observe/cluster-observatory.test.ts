@@ -199,8 +199,8 @@ describe('an observatory', () => {
     ])
     expect(items[0]?.children[0]?.pid).toBe(items[1]?.pid)
     const found = await observatory.page({ list: 'search', filter: 'orders', limit: 500 })
-    expect(found.items[0]).toEqual({ node: b.name, kind: 'process', name: 'orders', of: null })
-    expect(found.items).toContainEqual({ node: b.name, kind: 'topic', name: 'orders.new', of: 'App' })
+    expect(found.items[0]).toEqual({ node: b.name, kind: 'process', name: 'orders', of: null, host: null })
+    expect(found.items).toContainEqual({ node: b.name, kind: 'topic', name: 'orders.new', of: 'App', host: null })
     const exact = await observatory.page({ list: 'keys', store: store.name, filter: 'orders.7', limit: 2 })
     expect(exact.items.map(({ key }) => key)).toEqual(['orders.7', 'orders.70'])
     const { mailboxes, servers } = await shows(observatory, () => {

@@ -427,6 +427,14 @@ export function fakePage(query: URLSearchParams): { items: unknown[]; total: num
     return { items: [{ ...actor, alarm: Date.now() + 90_000, alarmFailures: 0 }], total: 1, more: false }
   }
 
+  const { pubsub, store } = fakeView(SCENES.lost)
+  const whole = (items: unknown[]) => ({ items, total: items.length, more: false })
+  if (query.get('list') === 'topics') return whole(pubsub.pubsubs.flatMap(({ topics }) => topics))
+  if (query.get('list') === 'roles') {
+    const roles = store.stores.flatMap(({ roles }) => roles)
+    return whole(roles.map((role) => ({ ...role, nodes: [role.node], holders: 1, concurrency: 1 })))
+  }
+
   const items =
     query.get('list') === 'processes'
       ? fakeProcesses()
@@ -440,5 +448,5 @@ export function fakePage(query: URLSearchParams): { items: unknown[]; total: num
           }))
         : ['sink', 'Elixir.PingPong', HOSTILE]
 
-  return { items, total: items.length, more: false }
+  return whole(items)
 }

@@ -16,7 +16,9 @@ export function App() {
   const route = useRoute()
   const { page, panel } = findPage(route.panel)
   const overview = useSection('overview')
-  const self = overview?.self
+  // Every panel's short names depend on the list of nodes.
+  useSection('nodes')
+  const self = overview === undefined ? undefined : shortName(overview.self)
   const problems = overview?.verdict.problems.length ?? 0
   const [help, setHelp] = useState(false)
   const main = useRef<HTMLElement>(null)
@@ -24,7 +26,7 @@ export function App() {
   const closeHelp = useCallback(() => setHelp(false), [])
 
   useEffect(() => {
-    const words = [route.item, page.title, self === undefined ? undefined : shortName(self), 'Tsunagi']
+    const words = [route.item, page.title, self, 'Tsunagi']
     const count = problems === 0 ? '' : `(${problems}) `
     document.title = count + words.filter((word) => word !== undefined).join(' · ')
   }, [route.item, page, self, problems])

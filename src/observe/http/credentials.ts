@@ -66,8 +66,9 @@ export class Credentials {
     this.#wallClock = wallClock
   }
 
+  /** A token has no spaces, but one that was copied from a terminal often ends with one. */
   isToken(text: string): boolean {
-    return isSameSecret(text, this.#token)
+    return isSameSecret(text.trim(), this.#token)
   }
 
   /** Finds a valid session in a `Cookie` header, which can have one cookie of the same name per path. */

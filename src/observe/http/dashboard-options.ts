@@ -120,7 +120,8 @@ export function resolveMountOptions(given: MountOptions, path = ''): ResolvedMou
 
 /** The minimum length makes guessing hopeless at ten attempts per minute. Errors never contain the token. */
 function checkToken(value: unknown, option: string): string {
-  if (typeof value === 'string' && /^[\x21-\x7e]{16,512}$/.test(value)) return value
+  // A secret that is read from a file usually ends with a newline.
+  if (typeof value === 'string' && /^[\x21-\x7e]{16,512}$/.test(value.trim())) return value.trim()
   const expected = '16 to 512 printable ASCII characters without spaces, for example from `openssl rand -hex 16`'
   const got = typeof value === 'string' ? `${value.length} characters` : `a value of type ${typeof value}`
   throw new OptionError(option, undefined, expected, `${option}: expected ${expected}, got ${got} (not shown)`)

@@ -1,7 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
-import type { Observatory, Update } from '../schema/observatory.ts'
+import type { Observatory, TailMessage, Update } from '../schema/observatory.ts'
 import type { SectionName, TimelineEvent } from '../schema/view.ts'
 import { SECTIONS } from '../sections/sections.ts'
 
@@ -172,23 +172,22 @@ export function openTail(
   { pubsub, topic }: { readonly pubsub: string; readonly topic: string },
 ): ViewerStream | undefined {
   let stop: (() => void) | undefined
-  const stream = viewers.open(
-    connection,
-    () => {},
-    () => stop?.(),
-  )
+  /** The latest message that did not fit. It is sent when there is room, because it carries the count of the others. */
+  let held: TailMessage | undefined
+  const flush = (): void => {
+    if (held === undefined || !stream?.hasCapacity) return
+    const message = held
+    held = undefined
+    stream.write(encodeEvent(undefined, message))
+  }
+  const stream = viewers.open(connection, flush, () => stop?.())
   if (stream === undefined) return undefined
 
-  let skipped = 0
   stream.write(encodeRetry(RECONNECT_DELAY_MS))
   try {
     stop = observatory.tail(pubsub, topic, (message) => {
-      if (!stream.hasCapacity) {
-        skipped += 1 + message.skipped
-        return
-      }
-      stream.write(encodeEvent(undefined, { ...message, skipped: message.skipped + skipped }))
-      skipped = 0
+      held = held === undefined ? message : { ...message, skipped: message.skipped + held.skipped + 1 }
+      flush()
     })
   } catch (error) {
     stream.close()

@@ -4,7 +4,7 @@
 import { createHmac, randomBytes } from 'node:crypto'
 import { TsunagiError } from '../../base/errors.ts'
 import { REFRESH_FAILED } from '../report/journal.ts'
-import type { PageQuery } from '../schema/observatory.ts'
+import type { HeldRoleView, Page, PageQuery } from '../schema/observatory.ts'
 import type { EventReport, Report } from '../schema/report.ts'
 
 /** The lists that contain none of those names. */
@@ -38,6 +38,15 @@ export function redactReport(report: Report): Report {
 function redactEvent(event: EventReport): EventReport {
   const at = event.kind === 'store' ? event.text.indexOf(REFRESH_FAILED) : -1
   return at === -1 ? event : { ...event, text: `${event.text.slice(0, at)}${REFRESH_FAILED} a value`, reason: null }
+}
+
+/** Lists a store's locks with placeholders. It takes no filter or order, which would reveal the names bit by bit. */
+export async function redactRoles(
+  store: string,
+  getPage: (query: { readonly list: 'roles'; readonly store: string }) => Promise<Page<HeldRoleView>>,
+): Promise<Page<HeldRoleView>> {
+  const page = await getPage({ list: 'roles', store })
+  return { ...page, items: page.items.map((role) => ({ ...role, name: hide(role.name) })) }
 }
 
 export function isOpenList(list: unknown): boolean {

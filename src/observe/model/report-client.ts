@@ -7,10 +7,19 @@ import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { REPORTER } from '../report/report-service.ts'
 import type { ActorView, Page } from '../schema/observatory.ts'
-import { MAX_RESPONSE_LENGTH, REPORT_VERSION, type Report, reportOrigin, reportShape } from '../schema/report.ts'
+import {
+  MAX_RESPONSE_LENGTH,
+  REPORT_VERSION,
+  type Report,
+  reason,
+  reportOrigin,
+  reportShape,
+} from '../schema/report.ts'
 import { LISTS, type PageRequest, type ReportRequest } from '../schema/requests.ts'
 import { count, fields, flag, list, maybe, type ReportShape, type Shaped, truncate } from '../schema/shape.ts'
 import type { NodeAnswer } from '../schema/view.ts'
+
+const MAX_GAPS = 50
 
 /** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
 export class ObserveRequestError extends Error {
@@ -101,7 +110,11 @@ export async function requestPage<List extends PageRequest['list']>(
 ): Promise<Page<Shaped<(typeof LISTS)[List]>>> {
   const answer = await sendRequest(node, name, 'page', request, options)
   const items = list(500, LISTS[request.list] as ReportShape<Shaped<(typeof LISTS)[List]>>)
-  return parseResponse(answer, fields({ items, total: maybe(count), more: flag }), ahead)
+  return parseResponse(
+    answer,
+    fields({ items, total: maybe(count), more: flag, gaps: maybe(list(MAX_GAPS, reason)) }),
+    ahead,
+  )
 }
 
 /**

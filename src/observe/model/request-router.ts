@@ -1,15 +1,16 @@
 import { actorAddress } from '../../actors/protocol/wire.ts'
 import { conditionDefinition } from '../../base/condition-kinds.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { checkNodeName } from '../../base/node-name.ts'
+import { checkNodeName, isCliNode } from '../../base/node-name.ts'
 import { instance, integer, oneOf, rejectUnknownOptions, string } from '../../base/options.ts'
 import { print, type Term } from '../../erlang/term/index.ts'
 import { maskRedacted } from '../../erlang/term/redaction.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { Subscription } from '../../pubsub/subscription.ts'
+import { runGuarded } from '../report/guard.ts'
 import { dismiss } from '../report/report-service.ts'
 import type { Reporter } from '../report/reporter.ts'
 import { getPage, namePage, runAction } from '../report/request-handler.ts'
+import type { Hit } from '../report/store-pages.ts'
 import type {
   Action,
   ActionResult,
@@ -29,9 +30,11 @@ import {
   pageRequest,
 } from '../schema/requests.ts'
 import { fields, truncate } from '../schema/shape.ts'
+import type { TopicView } from '../schema/view.ts'
 import { beamNames, beamSupervisors } from './beam-node.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import type { KnownNode } from './known-node.ts'
+import { collectPages, mergeHits, mergeTopicPages } from './merged-pages.ts'
 import {
   findActor,
   ObserveRequestError,
@@ -40,12 +43,11 @@ import {
   requestPage,
   sendRequest,
 } from './report-client.ts'
+import { TailLimiter, type TailOrigin } from './tail-limiter.ts'
 
 /** An action can take as long as a connection attempt or a discovery lookup. */
 const ACTION_TIMEOUT_MS = 15_000
 const MAX_TAILS = 50
-/** The maximum number of messages per second for one tail. */
-const MAX_TAIL_RATE = 50
 const MAX_MESSAGE_LENGTH = 2000
 
 /**
@@ -55,7 +57,7 @@ const MAX_MESSAGE_LENGTH = 2000
 export class RequestRouter {
   readonly #model: ClusterModel
   readonly #reporter: Reporter
-  readonly #tails = new Set<Subscription>()
+  readonly #tails = new Set<() => void>()
 
   constructor(model: ClusterModel, reporter: Reporter) {
     this.#model = model
@@ -67,6 +69,8 @@ export class RequestRouter {
     const request = checkQuery(query)
     if (query.list === 'search') return (await this.#search(request, options)) as PageOf<Q>
     if (query.list === 'actors') return (await this.#findActor(request, options)) as PageOf<Q>
+    if (query.list === 'topics' && query.node === undefined)
+      return (await this.#allTopics(request, options)) as PageOf<Q>
     const target = this.#findTarget(query)
     try {
       return (await this.#pageOn(target, request, options)) as PageOf<Q>
@@ -119,43 +123,37 @@ export class RequestRouter {
     }
 
     const { clock } = internalsOf(node)
-    let second = 0
-    let shown = 0
-    let skipped = 0
-
+    const show = (message: Term, info: TailOrigin, skipped: number): void => {
+      // Print more than the limit, so that truncation can be detected.
+      const text = print(maskRedacted(message), { length: 2 * MAX_MESSAGE_LENGTH })
+      listener({
+        at: times.now,
+        topic: truncate(info.topic, 300),
+        node: info.node ?? null,
+        text: truncate(text, MAX_MESSAGE_LENGTH),
+        cut: text.length > MAX_MESSAGE_LENGTH,
+        skipped,
+      })
+    }
+    // A late message is shown from a timer, where nothing else would catch an error.
+    const limiter = new TailLimiter(clock, (...args) => runGuarded(node, () => show(...args)))
     const subscription = pubsub.subscribe<Term>(topic, {
       pattern: topic.includes('*'),
-      onMessage: (message, info) => {
-        const now = Math.floor(clock.now() / 1000)
-        if (now !== second) [second, shown] = [now, 0]
-        if (++shown > MAX_TAIL_RATE) return void skipped++
-
-        // Print more than the limit, so that truncation can be detected.
-        const text = print(maskRedacted(message), { length: 2 * MAX_MESSAGE_LENGTH })
-        listener({
-          at: times.now,
-          topic: truncate(info.topic, 300),
-          node: info.node ?? null,
-          text: truncate(text, MAX_MESSAGE_LENGTH),
-          cut: text.length > MAX_MESSAGE_LENGTH,
-          skipped,
-        })
-
-        skipped = 0
-      },
+      onMessage: (message, info) => limiter.offer(message, info),
     })
 
-    this.#tails.add(subscription)
-    return () => {
-      this.#tails.delete(subscription)
+    const stop = (): void => {
+      this.#tails.delete(stop)
+      limiter.close()
       subscription.close()
     }
+    this.#tails.add(stop)
+    return stop
   }
 
   /** Closes all tails. */
   close(): void {
-    for (const subscription of this.#tails) subscription.close()
-    this.#tails.clear()
+    for (const stop of this.#tails) stop()
   }
 
   /** Finds the node that holds the requested list. @throws TsunagiError `ERR_NOT_FOUND` */
@@ -166,14 +164,11 @@ export class RequestRouter {
       throw new TsunagiError('ERR_NOT_FOUND', `unknown node ${query.node}`)
     }
 
-    const isStore = query.list === 'keys' || query.list === 'locks'
     // `checkQuery` guarantees that queries for all other lists specify a node.
-    const name = isStore ? query.store : query.list === 'topics' ? query.pubsub : ''
-    const has = ({ reports }: KnownNode): boolean =>
-      (isStore ? reports.stores : reports.pubsubs).some((it) => it.name === name)
-    const target = this.#model.sorted().find(has)
+    const name = 'store' in query ? query.store : ''
+    const target = this.#model.sorted().find(({ reports }) => reports.stores.some((it) => it.name === name))
     if (target !== undefined) return target
-    throw new TsunagiError('ERR_NOT_FOUND', `no node reports a ${isStore ? 'store' : 'pub/sub'} named ${name}`)
+    throw new TsunagiError('ERR_NOT_FOUND', `no node reports a store named ${name}`)
   }
 
   #findActor(request: PageRequest, options: ObserveRequestOptions): Promise<Page<ActorView>> {
@@ -187,38 +182,29 @@ export class RequestRouter {
     )
   }
 
-  /** Queries all nodes concurrently, skipping any that fail to respond. */
   async #search(request: PageRequest, options: ObserveRequestOptions): Promise<Page<SearchHit>> {
-    const wanted = request.filter ?? ''
-    const limit = request.limit ?? 100
-    const nodes = this.#model.reporting()
-    const pages = await Promise.all(
-      nodes.map(async (known): Promise<readonly SearchHit[]> => {
-        try {
-          return await this.#searchOn(known, request, options)
-        } catch {
-          return []
-        }
-      }),
-    )
-
-    // Store keys are replicated to every node, so keep only one hit per key.
-    const found = new Map<string, SearchHit>()
-    for (const hit of pages.flat()) {
-      const { kind, name, node, of } = hit
-      const key = JSON.stringify([kind, name, of, kind === 'key' ? '' : node])
-      if (!found.has(key)) found.set(key, hit)
-    }
-
-    const hits = [...found.values()].sort((a, b) => Number(b.name === wanted) - Number(a.name === wanted))
-    return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
+    const nodes = this.#model.sorted().filter(({ name }) => this.#model.isUp(name) && !isCliNode(name))
+    const answers = await collectPages(new Map(nodes.map((it) => [it.name, this.#searchOn(it, request, options)])))
+    return mergeHits(answers, request.filter ?? '', request.limit ?? 100)
   }
 
-  async #searchOn(known: KnownNode, request: PageRequest, options: ObserveRequestOptions): Promise<SearchHit[]> {
+  async #searchOn(known: KnownNode, request: PageRequest, options: ObserveRequestOptions): Promise<Page<SearchHit>> {
     const { isBeam, name: node } = known
-    const { items } = await this.#pageOn(known, isBeam ? { ...request, list: 'names' } : request, options)
-    if (isBeam) return items.map((name) => ({ node, kind: 'process', name: name as string, of: null }))
-    return items.map((hit) => ({ node, ...(hit as Omit<SearchHit, 'node'>) }))
+    const page = await this.#pageOn(known, isBeam ? { ...request, list: 'names' } : request, options)
+    const toHit = (item: unknown): SearchHit =>
+      isBeam ? { node, kind: 'process', name: item as string, of: null, host: null } : { node, ...(item as Hit) }
+    return { ...page, items: page.items.map(toHit) }
+  }
+
+  async #allTopics(request: PageRequest, options: ObserveRequestOptions): Promise<Page<TopicView>> {
+    const has = ({ reports }: KnownNode): boolean => reports.pubsubs.some(({ name }) => name === request.pubsub)
+    const nodes = this.#model.reporting().filter(has)
+    if (nodes.length === 0) throw new TsunagiError('ERR_NOT_FOUND', `no node reports a pub/sub named ${request.pubsub}`)
+
+    // A topic's sum needs its subscribers on every node, even where it is not among the first.
+    const ask = (node: KnownNode) => this.#pageOn(node, { ...request, limit: 500 }, options) as Promise<Page<TopicView>>
+    const answers = await collectPages(new Map(nodes.map((node) => [node.name, ask(node)])))
+    return mergeTopicPages(answers, request.order, request.limit ?? 100)
   }
 
   /** @throws ObserveRequestError */
@@ -251,8 +237,12 @@ function checkQuery(query: PageQuery): PageRequest {
   if (query.list === 'search') string(query.filter, 'filter')
   if (query.list === 'actors') actorAddress(query.class, query.id)
   if (query.limit !== undefined) integer(1, 500)(query.limit, 'limit')
-  if ((query.list === 'keys' || query.list === 'locks') && typeof query.store !== 'string') {
+  if ((query.list === 'keys' || query.list === 'locks' || query.list === 'roles') && typeof query.store !== 'string') {
     throw new OptionError('store', query.store, 'the name of a store')
+  }
+
+  if (query.list === 'keys' && query.after !== undefined && query.order !== undefined) {
+    throw new OptionError('after', query.after, 'no value, because it cannot be combined with `order`')
   }
 
   if (query.list === 'topics' && typeof query.pubsub !== 'string') {

@@ -447,21 +447,20 @@ function pubsubReport(pubsub: PubSub): PubSubReport {
     delivered,
     droppedBy: { ...dropped },
     retained,
-    top: topTopics(pubsub, REPORT_LIMITS.topics),
+    top: findTopics(pubsub, REPORT_LIMITS.scan).slice(0, REPORT_LIMITS.topics),
   }
 }
 
-/** The topics with the most subscriptions among the first 20,000. */
-export function topTopics(pubsub: PubSub, limit: number, filter?: string): Omit<TopicView, 'nodes'>[] {
+/** The matches among the first `scan` topics, those with the most subscriptions first. */
+export function findTopics(pubsub: PubSub, scan: number, filter?: string): Omit<TopicView, 'nodes'>[] {
   const found: Omit<TopicView, 'nodes'>[] = []
   let scanned = 0
   for (const { topic, pattern, subscriptions } of pubsub.topics()) {
-    if (++scanned > REPORT_LIMITS.scan) break
+    if (++scanned > scan) break
     if (filter !== undefined && !topic.toLowerCase().includes(filter)) continue
     found.push({ topic: truncate(topic, 300), pattern, subscribers: subscriptions })
   }
-  found.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
-  return found.slice(0, limit)
+  return found.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
 }
 
 function storeReport(store: Store): StoreReport {

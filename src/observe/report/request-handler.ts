@@ -4,17 +4,8 @@ import type { ProcessInfo } from '../../erlang/process/process-info.ts'
 import type { Child } from '../../erlang/process/supervisor/children.ts'
 import { childKey } from '../../erlang/process/supervisor/options.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { Store } from '../../store/store.ts'
-import type {
-  ActionResult,
-  ActorView,
-  ChildView,
-  KeyView,
-  LockView,
-  Page,
-  SearchHit,
-  SupervisorView,
-} from '../schema/observatory.ts'
+import type { PubSub } from '../../pubsub/pubsub.ts'
+import type { ActionResult, ActorView, ChildView, Page, SupervisorView } from '../schema/observatory.ts'
 import { MAX_RESPONSE_LENGTH, REPORT_LIMITS, truncateReason } from '../schema/report.ts'
 import {
   type ActionRequest,
@@ -29,7 +20,12 @@ import type { ProcessView, TopicView } from '../schema/view.ts'
 import { formatPid, isInternalProcess, shownNames } from './backlogs.ts'
 import type { WallTime } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { getReporter, processReport, type Reporter, topTopics } from './reporter.ts'
+import { toPage } from './page-order.ts'
+import { findTopics, getReporter, processReport, type Reporter } from './reporter.ts'
+import { type Hit, keyPage, lockPage, rolePage, searchStore } from './store-pages.ts'
+
+/** Topics are scanned without yielding to the event loop. */
+const MAX_SCANNED_TOPICS = 100_000
 
 /**
  * Handles a request from a peer. Both the request and the response are JSON strings.
@@ -114,43 +110,32 @@ async function executeAction(node: ObservedNode, { action, peer, topology: name 
 /** Returns one page of a list on this node. @throws OptionError if the store or pub/sub is not open on this node */
 export async function getPage(node: ObservedNode, request: PageRequest, times: WallTime): Promise<Page<unknown>> {
   const limit = request.limit ?? 100
-  const filter = request.filter?.toLowerCase()
   switch (request.list) {
     case 'processes':
-      return processPage(node, times, limit, filter, request.sort ?? 'mailbox')
+      return processPage(node, request, times, limit)
     case 'names':
       return namePage(shownNames(node), request)
     case 'keys':
       return keyPage(node, request, limit)
     case 'topics':
-      return topicPage(node, request, limit, filter)
+      return topicPage(node, request, limit)
     case 'supervisors':
       return supervisorPage(node, limit)
     case 'search':
       return searchPage(node, request.filter ?? '', limit)
     case 'locks':
       return lockPage(node, request, limit)
+    case 'roles':
+      return rolePage(node, request, limit)
     case 'actors':
       return actorPage(node, request)
   }
-}
-
-function lockPage(node: ObservedNode, { store, filter }: PageRequest, limit: number): Page<LockView> {
-  const all = findStore(node, store).roles.filter(({ name }) => name.startsWith(filter ?? ''))
-  const items = all.sort((a, b) => b.waiting - a.waiting).slice(0, limit)
-  return { items, total: all.length, more: all.length > limit }
 }
 
 async function actorPage(node: ObservedNode, request: PageRequest): Promise<Page<ActorView>> {
   const actor = await inspectActor(node, request.class ?? '', request.id ?? '')
   const items = actor === undefined ? [] : [actor]
   return { items, total: items.length, more: false }
-}
-
-function findStore(node: ObservedNode, name: string | null): Store {
-  const store = node.stores().find((it) => it.name === name)
-  if (store !== undefined) return store
-  throw new OptionError('store', name, `the name of a store open on ${node.name}`)
 }
 
 function supervisorPage(node: ObservedNode, limit: number): Page<SupervisorView> {
@@ -184,53 +169,55 @@ function childView({ crashes, lastReason, pid, process, restarting, spec: { id, 
   }
 }
 
-/** The maximum number of keys that one search scans in each store. */
-const MAX_SCANNED_KEYS = 20_000
-
-async function searchPage(node: ObservedNode, wanted: string, limit: number): Promise<Page<Omit<SearchHit, 'node'>>> {
+async function searchPage(node: ObservedNode, wanted: string, limit: number): Promise<Page<Hit>> {
   const text = wanted.toLowerCase()
-  const hits: Omit<SearchHit, 'node'>[] = []
-  const has = (name: string): boolean => name.toLowerCase().includes(text)
-  for (const name of shownNames(node)) if (has(name)) hits.push({ kind: 'process', name, of: null })
+  const names = shownNames(node).filter((name) => name.toLowerCase().includes(text))
+  const hits = names.map((name): Hit => ({ kind: 'process', name, of: null, host: null }))
+  const gaps: string[] = []
   for (const pubsub of node.pubsubs()) {
-    for (const { topic } of topTopics(pubsub, limit, text)) hits.push({ kind: 'topic', name: topic, of: pubsub.name })
+    gaps.push(...topicGaps(node, pubsub))
+    for (const { topic } of findTopics(pubsub, MAX_SCANNED_TOPICS, text))
+      hits.push({ kind: 'topic', name: topic, of: pubsub.name, host: null })
   }
 
-  for (const store of node.stores()) {
-    const { keys } = await store.findKeys({ filter: wanted, limit, scan: MAX_SCANNED_KEYS })
-    for (const { key } of keys) hits.push({ kind: 'key', name: key, of: store.name })
-  }
+  const pages = await Promise.all(node.stores().map((store) => searchStore(node, store, wanted, limit)))
+  hits.push(...pages.flatMap(({ items }) => items))
+  gaps.push(...pages.flatMap((page) => page.gaps ?? []))
 
   // Move exact matches to the front. The sort is stable, so the remaining order is preserved.
   hits.sort((a, b) => Number(b.name === wanted) - Number(a.name === wanted))
-  return { items: hits.slice(0, limit), total: null, more: hits.length > limit }
+  return { items: hits.slice(0, limit), total: null, more: hits.length > limit || pages.some(({ more }) => more), gaps }
 }
 
-function processPage(
-  node: ObservedNode,
-  times: WallTime,
-  limit: number,
-  filter: string | undefined,
-  sort: 'mailbox' | 'name' | 'age',
-): Page<ProcessView> {
-  // A survey returns the processes with the longest mailboxes. Any other order or a filter needs more candidates.
+/** The `order` that each value of `sort` stands for. A survey is already sorted by mailbox. */
+const PROCESS_ORDERS = { mailbox: null, name: 'name', age: 'startedAt' } as const
+
+function processPage(node: ObservedNode, request: PageRequest, times: WallTime, limit: number): Page<ProcessView> {
+  const filter = request.filter?.toLowerCase() ?? ''
+  const order = request.order ?? PROCESS_ORDERS[request.sort ?? 'mailbox']
+  // A survey returns the processes with the longest mailboxes. Any other order or a filter needs them all.
   const internalCount = node.registered().length - shownNames(node).length
-  const top = filter === undefined && sort === 'mailbox' ? limit + internalCount : 5000
+  const top = filter === '' && order === null ? limit + internalCount : REPORT_LIMITS.scan
   const survey = node.survey({ top, scan: REPORT_LIMITS.scan })
-  const matches = survey.top.filter((info) => !isInternalProcess(info) && searchText(info).includes(filter ?? ''))
-  if (sort === 'name') matches.sort((a, b) => compare(a.name ?? '\uffff', b.name ?? '\uffff'))
-  if (sort === 'age') matches.sort((a, b) => b.age - a.age)
-  const total = filter === undefined ? node.counts.processes - internalCount : survey.whole ? matches.length : null
-  const items = matches.slice(0, limit).map((info) => processReport(info, times))
-  return { items, total, more: total === null || total > items.length }
+  const matches = survey.top.filter((info) => !isInternalProcess(info) && searchText(info).includes(filter))
+
+  const gaps = survey.whole ? [] : [scanGap(node, REPORT_LIMITS.scan, 'processes')]
+  const page = toPage(
+    matches.map((info) => processReport(info, times)),
+    order,
+    limit,
+    gaps,
+  )
+  const total = filter === '' ? node.counts.processes - internalCount : page.total
+  return { ...page, total, more: page.more || (total ?? 0) > page.items.length }
+}
+
+function scanGap(node: ObservedNode, scanned: number, what: string): string {
+  return truncateReason(`${node.name} searched only its first ${scanned.toLocaleString('en')} ${what}`)
 }
 
 function searchText({ pid, name }: ProcessInfo): string {
   return `${name ?? ''} ${pid}`.toLowerCase()
-}
-
-function compare(a: string, b: string): number {
-  return a < b ? -1 : a > b ? 1 : 0
 }
 
 /** @param all the names, already sorted */
@@ -241,39 +228,18 @@ export function namePage(all: readonly string[], { filter, limit }: PageRequest)
   return { items, total: names.length, more: names.length > items.length }
 }
 
-async function keyPage(
-  node: ObservedNode,
-  { store: name, after, filter }: PageRequest,
-  limit: number,
-): Promise<Page<KeyView>> {
-  const store = findStore(node, name)
+function topicPage(node: ObservedNode, request: PageRequest, limit: number): Page<TopicView> {
+  const pubsub = node.pubsubs().find((it) => it.name === request.pubsub)
+  if (pubsub === undefined) {
+    throw new OptionError('pubsub', request.pubsub, `the name of a pub/sub open on ${node.name}`)
+  }
 
-  // An unfiltered first page is only a preview, so a bounded scan is enough.
-  const scan = filter === null && after === null ? MAX_SCANNED_KEYS : undefined
-  const page = await store.findKeys({ limit, after: after ?? undefined, filter: filter ?? undefined, scan })
-  const items = page.keys.map(({ key, bytes, version, staleAt, expiresAt }) => ({
-    key,
-    bytes,
-    version: version.toString(),
-    staleAt: staleAt ?? null,
-    expiresAt: expiresAt ?? null,
-  }))
-
-  const total = page.whole && after === null ? items.length + page.more : null
-  return { items, total, more: page.more > 0 || !page.whole }
+  const topics = findTopics(pubsub, MAX_SCANNED_TOPICS, request.filter?.toLowerCase())
+  const page = toPage(topics, request.order, limit, topicGaps(node, pubsub))
+  const items = page.items.map((it) => ({ ...it, nodes: [{ node: node.name, subscribers: it.subscribers }] }))
+  return { ...page, items }
 }
 
-function topicPage(
-  node: ObservedNode,
-  { pubsub: name }: PageRequest,
-  limit: number,
-  filter: string | undefined,
-): Page<TopicView> {
-  const pubsub = node.pubsubs().find((it) => it.name === name)
-  if (pubsub === undefined) throw new OptionError('pubsub', name, `the name of a pub/sub open on ${node.name}`)
-  const topics = topTopics(pubsub, REPORT_LIMITS.scan, filter)
-  const items = topics.slice(0, limit).map((it) => {
-    return { ...it, nodes: [{ node: node.name, subscribers: it.subscribers }] }
-  })
-  return { items, total: topics.length, more: topics.length > limit }
+function topicGaps(node: ObservedNode, { name, stats }: PubSub): string[] {
+  return stats.topics > MAX_SCANNED_TOPICS ? [scanGap(node, MAX_SCANNED_TOPICS, `topics of ${name}`)] : []
 }

@@ -3,6 +3,7 @@ import type {
   actionResultFields,
   actorFields,
   childFields,
+  heldRoleFields,
   hitFields,
   keyFields,
   supervisorFields,
@@ -55,7 +56,7 @@ export interface Observatory extends AsyncDisposable {
   /**
    * Calls the listener with each message that this node receives on a topic or a pattern such as `sensor:*`, printed as
    * an Erlang term, until the returned function is called. At most 50 messages per second; skipped messages are
-   * counted.
+   * counted, and the last of a burst always arrives.
    *
    * @throws OptionError if the topic is invalid or the pub/sub is not open on this node; TsunagiError `ERR_UNSUPPORTED`
    *   if tails are disabled, `ERR_LIMIT` if too many are open
@@ -78,6 +79,7 @@ export interface Update {
 
 /**
  * A query for one page of a list. `limit` is at most 500, default 100. `filter` is a substring; its case is ignored.
+ * `order` names a field of the items, with a leading `-` for descending order, and sorts the whole list before it is cut.
  */
 export type PageQuery =
   | {
@@ -85,6 +87,7 @@ export type PageQuery =
       readonly list: 'processes'
       readonly node: string
       readonly sort?: 'mailbox' | 'name' | 'age'
+      readonly order?: string
       readonly filter?: string
       readonly limit?: number
     }
@@ -104,15 +107,15 @@ export type PageQuery =
       readonly store: string
       readonly node?: string
       readonly filter?: string
+      /** Not with `order`. */
       readonly after?: string
+      readonly order?: string
       readonly limit?: number
     }
   | {
-      /**
-       * Topics with subscribers on one node. `node` defaults to the local node, or else the first node that has the
-       * pub/sub open.
-       */
+      /** Topics with subscribers on `node`, or by default on any node. */
       readonly list: 'topics'
+      readonly order?: string
       readonly pubsub: string
       readonly node?: string
       readonly filter?: string
@@ -125,10 +128,7 @@ export type PageQuery =
       readonly limit?: number
     }
   | {
-      /**
-       * Searches process names, topics and store keys on all nodes, with exact matches first. In very large stores,
-       * some partial matches may be missed.
-       */
+      /** Searches process names, topics, actors and store keys on all nodes, with exact matches first. */
       readonly list: 'search'
       readonly node?: undefined
       readonly filter: string
@@ -140,6 +140,15 @@ export type PageQuery =
       readonly store: string
       readonly node?: string
       readonly filter?: string
+      readonly limit?: number
+    }
+  | {
+      /** Like `locks`, but with one item for all holders of a lock, and a substring as its `filter`. */
+      readonly list: 'roles'
+      readonly store: string
+      readonly node?: string
+      readonly filter?: string
+      readonly order?: string
       readonly limit?: number
     }
   | {
@@ -158,6 +167,8 @@ export interface Page<T> {
   readonly total: number | null
   /** Whether there are more matches than `items`. */
   readonly more: boolean
+  /** Why matches may be missing, such as a node that did not answer. Empty or absent if everything was searched. */
+  readonly gaps?: readonly string[] | null
 }
 
 /** A store key. Values are never exposed. */
@@ -177,6 +188,9 @@ export interface LockView extends Fields<typeof roleFields> {
   /** How many holders this holder of a lock accepts. Null or absent if it holds the lock alone. */
   readonly concurrency?: number | null
 }
+
+/** A lock, leader or singleton, with all its holders. */
+export interface HeldRoleView extends Fields<typeof heldRoleFields> {}
 
 /** One actor. Its state is never exposed. */
 export interface ActorView extends Fields<typeof actorFields> {}
@@ -202,7 +216,9 @@ export type PageOf<Q extends PageQuery> = Page<
               ? LockView
               : Q['list'] extends 'actors'
                 ? ActorView
-                : string
+                : Q['list'] extends 'roles'
+                  ? HeldRoleView
+                  : string
 >
 
 /**

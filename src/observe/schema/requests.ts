@@ -61,10 +61,26 @@ export const topicViewFields = {
 
 /** A search result from one node. */
 export const hitFields = {
-  kind: choice('process', 'topic', 'key'),
+  kind: choice('process', 'topic', 'key', 'actor'),
+  /** For an actor, its id. */
   name: text(4096),
-  /** The pub/sub or store; null for processes. */
+  /** The pub/sub, the store or the actor's class; null for processes. */
   of: maybe(text(255)),
+  /** The node that runs an actor; null if it is stopped or its host is unknown, and for other kinds. */
+  host: maybe(text(255)),
+}
+
+/** A lock, leader or singleton, with all its holders. */
+export const heldRoleFields = {
+  /** `lock`, `leader` or `singleton`. */
+  kind: text(60),
+  name: text(255),
+  /** The nodes of the holders; at most 100. */
+  nodes: list(REPORT_LIMITS.names, text(255)),
+  holders: count,
+  /** The lowest `concurrency` among the holders. */
+  concurrency: count,
+  waiting: count,
 }
 
 /** One actor. Its state is never exposed. */
@@ -90,6 +106,7 @@ export const LISTS = {
   supervisors: fields({ ...supervisorFields, children: list(REPORT_LIMITS.children, fields(childFields)) }),
   search: fields(hitFields),
   locks: roleShape,
+  roles: fields(heldRoleFields),
   actors: fields(actorFields),
 }
 export const LIST_NAMES = Object.keys(LISTS) as (keyof typeof LISTS)[]
@@ -102,6 +119,7 @@ export const pageRequest = fields({
   class: maybe(text(200)),
   id: maybe(text(1024)),
   sort: maybe(choice('mailbox', 'name', 'age')),
+  order: maybe(text(60)),
   filter: maybe(text(300)),
   after: maybe(text(4096)),
   limit: maybe(number(1, 500)),

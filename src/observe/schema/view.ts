@@ -47,8 +47,8 @@ export type { ProblemKind } from './problem-kinds.ts'
  * - `GET /api/events` streams each section as a server-sent event, and again when it changes.
  *   `?sections=overview,timeline` selects sections, and `Last-Event-ID` or `?since=` resumes the timeline. `charts` is
  *   sent once, followed by `column` events. Slow clients skip outdated versions.
- * - `GET /api/page?list=…` pages through `processes`, `names` or `supervisors` (with `node`), `keys` (with `store`),
- *   `topics` (with `pubsub`) or `search` results. It accepts `filter`, `limit` and `after`.
+ * - `GET /api/page?list=…` pages through `processes`, `names` or `supervisors` (with `node`), `keys` or `roles` (with
+ *   `store`), `topics` (with `pubsub`) or `search` results. It accepts `filter`, `order`, `limit` and `after`.
  * - `GET /api/tail?pubsub=…&topic=…` streams a topic's messages as server-sent events.
  * - `POST /api/actions` performs an action, such as `{"action":"refresh","topology":"app"}`, if `actions` is enabled.
  *

@@ -2,7 +2,7 @@ import { isCliNode } from '../../base/node-name.ts'
 import { version } from '../../base/version.ts'
 import type { ClusterModel, OddPairDetector } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
-import type { KnownPubSub } from '../model/known-reports.ts'
+import { mergeTopics } from '../model/merged-pages.ts'
 import type {
   Busiest,
   DiscoveryView,
@@ -17,13 +17,12 @@ import type {
   PubSubsView,
   PubSubView,
   SectionName,
-  TopicView,
   View,
 } from '../schema/view.ts'
 import { buildActors, countActors } from './actors-section.ts'
 import { buildCalls, buildResponses } from './calls-section.ts'
 import type { Charts } from './charts.ts'
-import { groupByName, type Part } from './parts.ts'
+import { groupByName } from './parts.ts'
 import { buildStores } from './stores-section.ts'
 import type { Timeline } from './timeline.ts'
 
@@ -280,7 +279,7 @@ const MAX_TOPICS = 100
 function buildPubSubs(model: ClusterModel): PubSubsView {
   const groups = groupByName(model, (node) => node.reports.pubsubs)
   const pubsubs = groups.slice(0, MAX_PUBSUBS).map(([name, parts]): PubSubView => {
-    const topics = mergeTopics(parts)
+    const topics = mergeTopics(parts.map(({ node, part }) => [node.name, part.top]))
     return {
       name,
       engine: parts[0]?.part.engine ?? '',
@@ -292,23 +291,4 @@ function buildPubSubs(model: ClusterModel): PubSubsView {
   })
 
   return { pubsubs, total: groups.length }
-}
-
-function mergeTopics(parts: readonly Part<KnownPubSub>[]): TopicView[] {
-  const topics = new Map<string, { topic: string; pattern: boolean; nodes: { node: string; subscribers: number }[] }>()
-  for (const { node, part } of parts) {
-    for (const { pattern, subscribers, topic } of part.top) {
-      const key = `${pattern} ${topic}`
-      const known = topics.get(key) ?? { topic, pattern, nodes: [] }
-      topics.set(key, known)
-      known.nodes.push({ node: node.name, subscribers })
-    }
-  }
-
-  const views = Array.from(topics.values(), ({ nodes, pattern, topic }): TopicView => {
-    nodes.sort((a, b) => b.subscribers - a.subscribers)
-    return { topic, pattern, subscribers: nodes.reduce((sum, it) => sum + it.subscribers, 0), nodes }
-  })
-
-  return views.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
 }

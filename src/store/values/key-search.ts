@@ -37,6 +37,14 @@ export interface KeyPage {
   readonly whole: boolean
 }
 
+/** What the dashboard needs beyond `store.findKeys`. */
+export interface KeySearchRules {
+  /** Replaces the lexicographic order. */
+  readonly compare?: ((a: KeyInfo, b: KeyInfo) => number) | undefined
+  /** Ends the search early, as `scan` does. */
+  readonly isOutOfTime?: () => boolean
+}
+
 /** The number of keys to scan before yielding to the event loop. */
 const KEYS_PER_SLICE = 5000
 
@@ -44,17 +52,21 @@ const KEYS_PER_SLICE = 5000
  * Returns the first matching keys in lexicographic order, excluding keys in namespaces. An exact match for the filter
  * comes first. A long search yields to the event loop between slices.
  */
-export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
+export async function findKeys(
+  core: StoreCore,
+  options: KeyPageOptions = {},
+  rules: KeySearchRules = {},
+): Promise<KeyPage> {
   checkOptions(options)
   const { filter } = options
   if (!core.gate.isOpen) await core.gate.wait({})
   if (core.remote !== undefined) {
-    const search = new KeySearch(options, filter ? await core.remote.get(filter) : undefined)
+    const search = new KeySearch(options, rules, filter ? await core.remote.get(filter) : undefined)
     for await (const [key, entry] of core.scan('', false)) if (!search.offer(key, entry)) break
     return search.page
   }
 
-  const search = new KeySearch(options, filter ? core.live(filter) : undefined)
+  const search = new KeySearch(options, rules, filter ? core.live(filter) : undefined)
   let scanned = 0
   for (const [key, entry] of core.table.entries()) {
     if (!core.isExpired(entry) && !search.offer(key, entry)) break
@@ -73,25 +85,32 @@ function checkOptions(options: KeyPageOptions): void {
   }
 }
 
-type Match = readonly [key: string, entry: Entry]
-
 class KeySearch {
   readonly #after: string | undefined
   readonly #filter: string | undefined
   /** The exact match for the filter. It sorts first, so it appears only on the first page. */
-  readonly #exact: Match | undefined
+  readonly #exact: KeyInfo | undefined
   readonly #isFirstPage: boolean
   readonly #limit: number
+  readonly #compare: (a: KeyInfo, b: KeyInfo) => number
+  readonly #isOutOfTime: KeySearchRules['isOutOfTime']
   #scanBudget: number
+  #scanned = 0
   /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
-  #found: Match[] = []
+  #found: KeyInfo[] = []
   #matches = 0
 
   /** @param exact the entry of the key that equals the filter */
-  constructor({ after, filter, limit = 100, scan = 100_000 }: KeyPageOptions, exact: Entry | undefined) {
+  constructor(
+    { after, filter, limit = 100, scan = 100_000 }: KeyPageOptions,
+    rules: KeySearchRules,
+    exact: Entry | undefined,
+  ) {
+    this.#compare = rules.compare ?? compareKeys
+    this.#isOutOfTime = rules.isOutOfTime
     this.#after = after === filter ? undefined : after
     this.#filter = filter?.toLowerCase()
-    this.#exact = exact && [filter as string, exact]
+    this.#exact = exact && toKeyInfo(filter as string, exact)
     this.#isFirstPage = after === undefined
     this.#limit = limit
     this.#scanBudget = scan
@@ -99,31 +118,33 @@ class KeySearch {
 
   get page(): KeyPage {
     const first = this.#exact !== undefined && this.#isFirstPage ? [this.#exact] : []
-    const keys = [...first, ...this.#found.sort(compareKeys)].slice(0, this.#limit).map(([key, entry]) => {
-      const { bytes, missingBytes, version, staleAt, expiresAt } = entry
-      return { key, bytes: missingBytes ?? bytes.length, version, staleAt, expiresAt }
-    })
+    const keys = [...first, ...this.#found.sort(this.#compare)].slice(0, this.#limit)
     return { keys, more: Math.max(0, this.#matches - this.#limit), whole: this.#scanBudget >= 0 }
   }
 
   /** Considers a live entry. Returns false if the search has already scanned its maximum number of keys. */
   offer(text: string, entry: Entry): boolean {
+    if (++this.#scanned % KEYS_PER_SLICE === 0 && this.#isOutOfTime?.()) this.#scanBudget = 0
     if (--this.#scanBudget < 0) return false
 
     const key = keyWithin('', text)
     if (key === undefined || (this.#after !== undefined && key <= this.#after)) return true
     if (this.#filter !== undefined && !key.toLowerCase().includes(this.#filter)) return true
-    const isExact = key === this.#exact?.[0]
+    const isExact = key === this.#exact?.key
     if (isExact && !this.#isFirstPage) return true
 
     this.#matches++
-    if (!isExact) this.#found.push([key, entry])
+    if (!isExact) this.#found.push(toKeyInfo(key, entry))
     if (this.#found.length >= 2 * this.#limit + 1000)
-      this.#found = this.#found.sort(compareKeys).slice(0, this.#limit + 1)
+      this.#found = this.#found.sort(this.#compare).slice(0, this.#limit + 1)
     return true
   }
 }
 
-function compareKeys([a]: Match, [b]: Match): number {
+function toKeyInfo(key: string, { bytes, missingBytes, version, staleAt, expiresAt }: Entry): KeyInfo {
+  return { key, bytes: missingBytes ?? bytes.length, version, staleAt, expiresAt }
+}
+
+function compareKeys({ key: a }: KeyInfo, { key: b }: KeyInfo): number {
   return a < b ? -1 : a > b ? 1 : 0
 }

@@ -2,6 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { Actor } from '../../../src/index.ts'
+import { openObservatory } from '../../../src/observe/index.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 import { describeServer, holdLock, POSTGRES, REDIS } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
@@ -41,6 +42,22 @@ for (const kind of [POSTGRES, REDIS]) {
         expect.stringMatching(ending),
       ])
       expect(node.stores().filter(({ status }) => status.failure !== undefined)).toEqual([])
+    })
+
+    it('makes a search of the dashboard say that it is incomplete', async () => {
+      await using cluster = await startCluster(1, {
+        logger: silentLogger,
+        stores: { engine: kind.engine(server().url) },
+      })
+      const [node] = cluster.nodes
+      await node.store({ ...LEASE, keep: 'none' }).put('invoice', 1)
+      await using observatory = openObservatory(node)
+      const search = () => observatory.page({ list: 'search', filter: 'invoice' })
+      expect(await search()).toMatchObject({ items: [{ name: 'invoice' }], gaps: [] })
+
+      await server().stop()
+      await using _restart = { [Symbol.asyncDispose]: () => server().resume() }
+      expect(await search()).toMatchObject({ items: [], gaps: [expect.stringContaining('was not searched')] })
     })
 
     it('is named by an actor call that times out', async () => {

@@ -1,4 +1,5 @@
 import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/schema/view.ts'
+import { setKnownNodes } from '../ui/format.ts'
 import { ChartRings } from './chart-rings.ts'
 import { EventLog } from './event-log.ts'
 import { withRelevantVisibility } from './visibility.ts'
@@ -144,6 +145,7 @@ export class Feed {
     for (const name of WHOLE_SECTIONS) {
       this.#on(source, name, (section: View[typeof name]) => {
         if (name === 'overview') this.#checkInstance(section as View['overview'])
+        if (name === 'nodes') setKnownNodes((section as View['nodes']).nodes.map((node) => node.name))
         Object.assign(this.#sections, {
           [name]: name === 'nodes' ? withRelevantVisibility(section as View['nodes']) : section,
         })

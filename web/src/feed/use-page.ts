@@ -4,6 +4,9 @@ import { feed } from './feed.ts'
 import { page } from './requests.ts'
 
 const POLL_INTERVAL_MS = 3_000
+const MAX_POLL_INTERVAL_MS = 30_000
+/** A query that has to scan a large store is repeated less often, so that it takes a small share of a node's time. */
+const MIN_IDLE_RATIO = 20
 /** The delay before the first request, which lets the user finish typing. */
 const DEBOUNCE_MS = 200
 
@@ -12,14 +15,20 @@ export interface PageState<Q extends PageQuery> {
   readonly error: string | undefined
 }
 
-/** Polls one page of a list while the component is mounted. */
-export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
+/**
+ * Polls one page of a list while the component is mounted. A paused dashboard still answers each new query once.
+ *
+ * @param query undefined to request nothing
+ */
+export function usePage<Q extends PageQuery>(query: Q | undefined): PageState<Q> {
   const [state, setState] = useState<PageState<Q>>({ page: undefined, error: undefined })
-  const words = JSON.stringify(query)
+  const words = query && JSON.stringify(query)
   useEffect(() => {
+    if (words === undefined) return undefined
     const stop = new AbortController()
-    const poll = async () => {
-      if (feed.state === 'live') {
+    const poll = async (isFirst = false) => {
+      const startedAt = performance.now()
+      if (isFirst || feed.state === 'live') {
         try {
           setState({ page: await page(JSON.parse(words) as Q, stop.signal), error: undefined })
         } catch (error) {
@@ -27,10 +36,11 @@ export function usePage<Q extends PageQuery>(query: Q): PageState<Q> {
           if (!stop.signal.aborted) setState((old) => ({ ...old, error: (error as Error).message }))
         }
       }
-      if (!stop.signal.aborted) timer = setTimeout(() => void poll(), POLL_INTERVAL_MS)
+      const delay = Math.max(POLL_INTERVAL_MS, MIN_IDLE_RATIO * (performance.now() - startedAt))
+      if (!stop.signal.aborted) timer = setTimeout(() => void poll(), Math.min(delay, MAX_POLL_INTERVAL_MS))
     }
 
-    let timer = setTimeout(() => void poll(), DEBOUNCE_MS)
+    let timer = setTimeout(() => void poll(true), DEBOUNCE_MS)
     return () => {
       stop.abort()
       clearTimeout(timer)

@@ -1,10 +1,8 @@
 import { useEffect, useReducer, useRef } from 'preact/hooks'
 import type { TailMessage } from '../../../src/observe/schema/observatory.ts'
 
-/** A message with a unique ID, used as its list key. */
-export interface Line extends TailMessage {
-  readonly id: number
-}
+/** A message, or the mark of a time without a connection. `id` is its list key. */
+export type Line = { readonly id: number } & (TailMessage | { readonly gap: 'paused' | 'lost' })
 
 const MAX_LINES = 200
 /** The interval between list updates. Users could not read faster updates anyway. */
@@ -29,6 +27,8 @@ export function useTail(pubsub: string, topic: string, paused: boolean): Tail {
 
   useEffect(() => {
     const become = (next: Tail['state']) => {
+      const isInterrupted = state.current === 'live' && (next === 'paused' || next === 'lost') && topic !== ''
+      if (isInterrupted) lines.current.push({ id: ++lastId.current, gap: next })
       state.current = next
       render(undefined)
     }

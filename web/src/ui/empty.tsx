@@ -1,4 +1,5 @@
 import type { ComponentChildren } from 'preact'
+import { useFeedState } from '../feed/use-feed.ts'
 
 /** Shown instead of an empty list, with a hint on how to fill it. */
 export function Empty({ title, children }: { readonly title: string; readonly children?: ComponentChildren }) {
@@ -14,11 +15,12 @@ export function Empty({ title, children }: { readonly title: string; readonly ch
   )
 }
 
-/** Shown until the first data arrives. */
-export function Waiting() {
+/** Shown until the first data arrives. A section does not arrive while the dashboard is paused, but a page does. */
+export function Waiting({ isPage = false }: { readonly isPage?: boolean }) {
+  const isStuck = useFeedState() === 'paused' && !isPage
   return (
     <p class="empty" role="status">
-      Loading …
+      {isStuck ? 'The dashboard is paused. Resume it to load this panel.' : 'Loading …'}
     </p>
   )
 }

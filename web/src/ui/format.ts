@@ -101,9 +101,31 @@ export function orUnknown<T>(value: T | null | undefined, format: (value: T) => 
 }
 
 /** Returns the part of a node name before the `@`: `haru` for `haru@127.0.0.1`. */
-export function shortName(node: string): string {
+export function aliveName(node: string): string {
   const at = node.indexOf('@')
   return at > 0 ? node.slice(0, at) : node
+}
+
+/** How many of the known nodes each abbreviation could stand for. */
+let abbreviationCounts: ReadonlyMap<string, number> = new Map()
+
+/** Tells {@link shortName} which nodes it must keep apart. */
+export function setKnownNodes(nodes: readonly string[]): void {
+  const counts = new Map<string, number>()
+  for (const short of nodes.flatMap((node) => [...new Set(abbreviations(node))])) {
+    counts.set(short, (counts.get(short) ?? 0) + 1)
+  }
+  abbreviationCounts = counts
+}
+
+/** Returns the shortest form of a node's name that no other node shares: `app`, `app@web-1` or `app@10.0.0.5`. */
+export function shortName(node: string): string {
+  return abbreviations(node).find((short) => (abbreviationCounts.get(short) ?? 0) < 2) ?? node
+}
+
+function abbreviations(node: string): string[] {
+  // Only a host name can do without its domain. An IP address ends with a digit.
+  return [aliveName(node), node.replace(/(@[^.]+)\..*\D$/, '$1')]
 }
 
 export function hostOf(node: string): string {

@@ -1,12 +1,12 @@
 import type { NodesView } from '../../../src/observe/schema/view.ts'
 import { useSection } from '../feed/use-feed.ts'
 import { panelHref } from '../route/route.ts'
-import { hostOf, shortName } from './format.ts'
+import { aliveName, hostOf, shortName } from './format.ts'
 import { RuntimeMark } from './runtime.tsx'
 
 interface NodeNameProps {
   readonly name: string
-  /** Omit the host. */
+  /** Omit the host, unless another node has the same short name. */
   readonly short?: boolean
 }
 
@@ -26,13 +26,18 @@ function haveSameHost(nodes: NodesView): boolean {
 export function NodeName({ name, short = false }: NodeNameProps) {
   const nodes = useSection('nodes')
   const node = nodes?.nodes.find((candidate) => candidate.name === name)
-  const host = short || nodes === undefined || haveSameHost(nodes) ? '' : hostOf(name)
+  const host = short || nodes === undefined || haveSameHost(nodes) ? hostOf(shortName(name)) : hostOf(name)
   return (
     <a class="node-name" href={panelHref('nodes', name)} title={name}>
       <RuntimeMark runtime={node?.runtime ?? 'unknown'} hidden={node?.visibility === 'hidden'} />
       <span>
-        <bdi>{shortName(name)}</bdi>
-        {host !== '' && <bdi class="host">@{host}</bdi>}
+        <bdi>{aliveName(name)}</bdi>
+        {host !== '' && (
+          <>
+            <wbr />
+            <bdi class="host">@{host}</bdi>
+          </>
+        )}
       </span>
     </a>
   )

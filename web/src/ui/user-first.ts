@@ -1,12 +1,13 @@
 // Tsunagi's own stores, locks and processes are listed after the application's.
-import type { ProcessView, RoleView, StoreView } from '../../../src/observe/schema/view.ts'
+import type { HeldRoleView } from '../../../src/observe/schema/observatory.ts'
+import type { ProcessView, StoreView } from '../../../src/observe/schema/view.ts'
 
 /** The default store, `tsunagi_store`, holds the application's data. */
 export function sortStores(stores: readonly StoreView[]): StoreView[] {
   return sortByRank(stores, ({ name }) => Number(name === 'tsunagi_actor_store'))
 }
 
-export function sortRoles(roles: readonly RoleView[]): RoleView[] {
+export function sortRoles(roles: readonly HeldRoleView[]): HeldRoleView[] {
   return sortByRank(roles, ({ kind, name }) => Number(kind === 'lock' && name.startsWith('actor host ')))
 }
 

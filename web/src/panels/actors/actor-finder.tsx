@@ -43,7 +43,7 @@ export function ActorFinder({ classes }: { readonly classes: readonly string[] }
 function FoundActor({ className, id }: { readonly className: string; readonly id: string }) {
   const { page, error } = usePage({ list: 'actors', class: className, id })
   if (error !== undefined) return <Empty title={error} />
-  if (page === undefined) return <Waiting />
+  if (page === undefined) return <Waiting isPage />
 
   const [actor] = page.items
   if (actor === undefined) {

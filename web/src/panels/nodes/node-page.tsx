@@ -1,6 +1,7 @@
 import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { useSection, useTimeline } from '../../feed/use-feed.ts'
 import { panelHref } from '../../route/route.ts'
+import { isUp } from '../../topology/condition.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { formatBytes, shortName } from '../../ui/format.ts'
 import { RuntimeMark, runtimeText } from '../../ui/runtime.tsx'
@@ -63,7 +64,7 @@ function Head({ node }: { readonly node: NodeView }) {
         <p class="soft">
           {runtimeText(node)}
           {node.visibility !== null && ` · ${node.visibility}`}
-          {node.startedAt !== null && (
+          {node.startedAt !== null && isUp(node) && (
             <>
               {' · up for '}
               <Since at={node.startedAt} />

@@ -1,6 +1,7 @@
 import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
+import { isUp } from '../../topology/condition.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
 import { formatBytes, formatCount, formatMs, formatPercent, orUnknown, plural } from '../../ui/format.ts'
@@ -47,8 +48,8 @@ const COLUMNS: readonly Column<NodeView>[] = [
     minor: true,
     label: 'Up for',
     numeric: true,
-    cell: ({ startedAt }) => (startedAt === null ? '–' : <Since at={startedAt} />),
-    value: ({ startedAt }) => (startedAt === null ? null : -startedAt),
+    cell: (node) => (node.startedAt === null || !isUp(node) ? '–' : <Since at={node.startedAt} />),
+    value: (node) => (node.startedAt === null || !isUp(node) ? null : -node.startedAt),
   },
   {
     id: 'loop',

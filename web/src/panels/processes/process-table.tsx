@@ -1,10 +1,12 @@
 import type { ProcessView } from '../../../../src/observe/schema/view.ts'
 import { usePage } from '../../feed/use-page.ts'
+import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
-import { Empty } from '../../ui/empty.tsx'
+import { Waiting } from '../../ui/empty.tsx'
 import { matches } from '../../ui/filter-field.tsx'
-import { formatBytes, formatCount, plural } from '../../ui/format.ts'
+import { formatBytes, formatCount } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
+import { MoreRows, NoMatches, PageProblems } from '../../ui/page-notes.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { Since } from '../../ui/times.tsx'
 import { sortProcesses } from '../../ui/user-first.ts'
@@ -77,29 +79,29 @@ const COLUMNS: readonly Column<ProcessView>[] = [
 
 /** The processes of a Node.js node, initially sorted by mailbox length, and then with the application's first. */
 export function ProcessTable({ node, filter, first }: ProcessTableProps) {
-  const { page, error } = usePage({ list: 'processes', node, filter, sort: 'mailbox', limit: 200 })
+  const [sort] = useParam('sort')
+  // The oldest process has the earliest start.
+  const order = sort === 'age' ? '-startedAt' : sort === '-age' ? 'startedAt' : sort
+  const { page, error } = usePage({ list: 'processes', node, filter: filter.trim(), order, limit: 200 })
   const rows = page?.items ?? first.filter(({ pid, name }) => matches(filter, pid, name))
   return (
     <>
-      {error !== undefined && (
-        <p class="notice wrap-anywhere" data-level="bad">
-          {error}
-        </p>
-      )}
+      <PageProblems page={page} error={error} />
       <Table
         caption={`Processes of ${node}`}
         columns={COLUMNS}
         rows={sortProcesses(rows)}
         keyOf={({ pid }) => pid}
         initialSort="-mailboxLength"
-        empty={<Empty title={filter === '' ? 'No processes' : 'No matching processes'} />}
+        empty={
+          page === undefined ? (
+            error === undefined && <Waiting isPage />
+          ) : (
+            <NoMatches page={page} title={filter === '' ? 'No processes' : 'No matching processes'} />
+          )
+        }
       />
-      {page?.more === true && (
-        <p class="soft">
-          There are more{page.total === null ? '' : `: ${plural(page.total, 'process', 'processes')} in total`}. Use the
-          filter to find them.
-        </p>
-      )}
+      <MoreRows page={page} />
     </>
   )
 }

@@ -16,7 +16,7 @@ export function SupervisorTree({ node }: { readonly node: string }) {
     )
   }
 
-  if (page === undefined) return <Waiting />
+  if (page === undefined) return <Waiting isPage />
 
   const byPid = new Map(page.items.map((supervisor) => [supervisor.pid, supervisor]))
   const inner = new Set(page.items.flatMap(({ children }) => children.map(({ pid }) => pid)))

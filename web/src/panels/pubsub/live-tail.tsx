@@ -1,5 +1,6 @@
-import { Component } from 'preact'
+import { Component, Fragment } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
+import type { TailMessage } from '../../../../src/observe/schema/observatory.ts'
 import { useFeedState } from '../../feed/use-feed.ts'
 import { type Line, useTail } from '../../feed/use-tail.ts'
 import { Badge } from '../../ui/badge.tsx'
@@ -25,7 +26,6 @@ export function LiveTail({ pubsub, topic, onTopic }: LiveTailProps) {
   const { lines, state } = useTail(pubsub, topic, paused)
 
   useEffect(() => setTyped(topic), [topic])
-  const shown = lines.filter(({ text, topic, node }) => matches(wanted, text, topic, node))
   return (
     <section class="block" aria-labelledby="tail-title">
       <div class="panel-head">
@@ -71,14 +71,25 @@ export function LiveTail({ pubsub, topic, onTopic }: LiveTailProps) {
       {topic === '' ? (
         <Empty title="No topic selected">Select one above, or enter its name. The node then subscribes to it.</Empty>
       ) : (
-        <Lines lines={shown} topic={topic} />
+        <Lines lines={lines} topic={topic} wanted={wanted} />
       )}
     </section>
   )
 }
 
+const GAPS = {
+  paused: 'Paused: messages that arrive meanwhile are not shown',
+  lost: 'Disconnected: messages that arrive meanwhile are not shown',
+} as const
+
+interface LinesProps {
+  readonly lines: readonly Line[]
+  readonly topic: string
+  readonly wanted: string
+}
+
 /** Newest at the bottom. Scrolls with new messages unless the user has scrolled up. */
-function Lines({ lines, topic }: { readonly lines: readonly Line[]; readonly topic: string }) {
+function Lines({ lines, topic, wanted }: LinesProps) {
   const box = useRef<HTMLElement>(null)
   const follow = useRef(true)
   useEffect(() => {
@@ -101,9 +112,17 @@ function Lines({ lines, topic }: { readonly lines: readonly Line[]; readonly top
         <p class="soft">No messages yet.</p>
       ) : (
         <ol>
-          {lines.map((line) => (
-            <TailLine key={line.id} line={line} />
-          ))}
+          {lines.map((line) => {
+            // The filter never hides a mark, because the missing messages may have matched it.
+            const mark =
+              'gap' in line ? GAPS[line.gap] : line.skipped > 0 && `${plural(line.skipped, 'message')} skipped`
+            return (
+              <Fragment key={line.id}>
+                {mark && <li class="skipped">{mark}</li>}
+                {'text' in line && matches(wanted, line.text, line.topic, line.node) && <TailLine line={line} />}
+              </Fragment>
+            )
+          })}
         </ol>
       )}
     </section>
@@ -111,16 +130,15 @@ function Lines({ lines, topic }: { readonly lines: readonly Line[]; readonly top
 }
 
 /** Rendered only once, because messages never change. */
-class TailLine extends Component<{ readonly line: Line }> {
+class TailLine extends Component<{ readonly line: TailMessage }> {
   override shouldComponentUpdate(): boolean {
     return false
   }
 
   override render() {
-    const { at, topic, node, text, cut, skipped } = this.props.line
+    const { at, topic, node, text, cut } = this.props.line
     return (
       <li>
-        {skipped > 0 && <p class="skipped">{plural(skipped, 'message')} skipped</p>}
         <span class="meta">
           <Clock at={at} /> <span class="tail-topic">{topic}</span> {node !== null && <span>{shortName(node)}</span>}
         </span>

@@ -45,7 +45,11 @@ export function PubSubPanel() {
           {!current.here && <Badge tone="warn">not open on this node</Badge>}
         </p>
         <PubSubNodes pubsub={current} />
-        <TopicTable pubsub={current} {...(current.here && overview.tail ? { onTail: setTopic } : {})} />
+        <TopicTable
+          key={`topics of ${current.name}`}
+          pubsub={current}
+          {...(current.here && overview.tail ? { onTail: setTopic } : {})}
+        />
         {current.here && overview.tail ? (
           <LiveTail key={current.name} pubsub={current.name} topic={topic} onTopic={setTopic} />
         ) : overview.redacted ? (

@@ -1,10 +1,13 @@
 import type { PubSubView, TopicView } from '../../../../src/observe/schema/view.ts'
+import { useSection } from '../../feed/use-feed.ts'
+import { usePage } from '../../feed/use-page.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
-import { Empty } from '../../ui/empty.tsx'
-import { FilterField, matches } from '../../ui/filter-field.tsx'
+import { Waiting } from '../../ui/empty.tsx'
+import { FilterField } from '../../ui/filter-field.tsx'
 import { formatCount, plural, shortName } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
+import { MoreRows, NoMatches, PageProblems } from '../../ui/page-notes.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
 interface TopicTableProps {
@@ -16,6 +19,13 @@ interface TopicTableProps {
 /** Topics with subscribers. */
 export function TopicTable({ pubsub, onTail }: TopicTableProps) {
   const [filter] = useParam('filter')
+  const [order] = useParam('sort')
+  // Without a token, only the section's topics are available, with placeholders for their names.
+  const isRedacted = useSection('overview')?.redacted === true
+  const query = { list: 'topics', pubsub: pubsub.name, filter: filter.trim(), order } as const
+  const { page: requested, error } = usePage(isRedacted ? undefined : query)
+  const page = isRedacted ? { items: pubsub.topics, total: pubsub.topicCount, more: false } : requested
+  const more = pubsub.topicCount - pubsub.topics.length
   const columns: Column<TopicView>[] = [
     {
       id: 'topic',
@@ -35,10 +45,10 @@ export function TopicTable({ pubsub, onTail }: TopicTableProps) {
       value: ({ subscribers }) => subscribers,
     },
     {
-      id: 'where',
+      id: 'nodes',
       minor: true,
       label: 'Nodes',
-      cell: ({ nodes }) => nodes.map(({ node, subscribers }) => `${shortName(node)} ${subscribers}`).join(', '),
+      cell: ({ nodes }) => nodes.map(({ node, subscribers }) => `${shortName(node)} (${subscribers})`).join(', '),
       value: ({ nodes }) => nodes.map(({ node }) => node).join(' '),
     },
   ]
@@ -55,25 +65,30 @@ export function TopicTable({ pubsub, onTail }: TopicTableProps) {
     })
   }
 
-  const rows = pubsub.topics.filter(({ topic }) => matches(filter, topic))
-  const more = pubsub.topicCount - pubsub.topics.length
   return (
     <section class="block" aria-labelledby="topics-title">
       <div class="panel-head">
         <h3 id="topics-title">Topics</h3>
-        <span class="spread">
-          <FilterField label="Filter topics" />
-        </span>
+        {!isRedacted && (
+          <span class="spread">
+            <FilterField label="Filter topics" />
+          </span>
+        )}
       </div>
-      <Table
-        caption={`Topics of ${pubsub.name}`}
-        columns={columns}
-        rows={rows}
-        keyOf={({ topic, pattern }) => `${topic} ${pattern}`}
-        initialSort="-subscribers"
-        empty={<Empty title={pubsub.topics.length === 0 ? 'No subscribers' : 'No matching topics'} />}
-      />
-      {more > 0 && <p class="soft">{plural(more, 'more topic')}.</p>}
+      <PageProblems page={page} error={error} />
+      {page === undefined && error === undefined && <Waiting isPage />}
+      {page !== undefined && (
+        <Table
+          caption={`Topics of ${pubsub.name}`}
+          columns={columns}
+          rows={page.items}
+          keyOf={({ topic, pattern }) => `${topic} ${pattern}`}
+          initialSort="-subscribers"
+          empty={<NoMatches page={page} title={filter === '' ? 'No subscribers' : 'No matching topics'} />}
+        />
+      )}
+      <MoreRows page={page} />
+      {isRedacted && more > 0 && <p class="soft">{plural(more, 'more topic')}.</p>}
     </section>
   )
 }

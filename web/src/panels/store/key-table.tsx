@@ -2,10 +2,11 @@ import { useState } from 'preact/hooks'
 import type { KeyView } from '../../../../src/observe/schema/observatory.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { useParam } from '../../route/route.ts'
-import { Empty, Waiting } from '../../ui/empty.tsx'
+import { Waiting } from '../../ui/empty.tsx'
 import { FilterField } from '../../ui/filter-field.tsx'
-import { formatBytes, plural } from '../../ui/format.ts'
+import { formatBytes } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
+import { MoreRows, NoMatches, PageProblems } from '../../ui/page-notes.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { Relative } from '../../ui/times.tsx'
 
@@ -20,7 +21,7 @@ const COLUMNS: readonly Column<KeyView>[] = [
     value: ({ bytes }) => bytes,
   },
   {
-    id: 'stale',
+    id: 'staleAt',
     minor: true,
     label: 'Stale',
     hint: 'When the value is due to be recomputed',
@@ -29,7 +30,7 @@ const COLUMNS: readonly Column<KeyView>[] = [
     value: ({ staleAt }) => staleAt,
   },
   {
-    id: 'expires',
+    id: 'expiresAt',
     label: 'Expires',
     hint: 'When the value is deleted',
     numeric: true,
@@ -44,7 +45,8 @@ const PAGE_SIZE = 100
 export function KeyTable({ store }: { readonly store: string }) {
   const [filter] = useParam('filter')
   const [limit, setLimit] = useState(PAGE_SIZE)
-  const { page, error } = usePage({ list: 'keys', store, filter, limit })
+  const [order] = useParam('sortKeys')
+  const { page, error } = usePage({ list: 'keys', store, filter: filter.trim(), order, limit })
   return (
     <section class="block" aria-labelledby="keys-title">
       <div class="panel-head">
@@ -53,12 +55,8 @@ export function KeyTable({ store }: { readonly store: string }) {
           <FilterField label="Filter keys" />
         </span>
       </div>
-      {error !== undefined && (
-        <p class="notice wrap-anywhere" data-level="bad">
-          {error}
-        </p>
-      )}
-      {page === undefined && error === undefined && <Waiting />}
+      <PageProblems page={page} error={error} />
+      {page === undefined && error === undefined && <Waiting isPage />}
       {page !== undefined && (
         <Table
           caption={`Keys of ${store}`}
@@ -66,18 +64,20 @@ export function KeyTable({ store }: { readonly store: string }) {
           rows={page.items}
           keyOf={({ key }) => key}
           param="sortKeys"
-          empty={<Empty title={filter === '' ? 'No keys' : 'No matching keys'} />}
+          empty={
+            <NoMatches
+              page={page}
+              title={filter === '' ? 'No keys' : 'No matching keys'}
+              hint="Keys in namespaces are never listed."
+            />
+          }
         />
       )}
-      {page?.more === true && (
-        <p class="soft">
-          There are more{page.total === null ? '' : `: ${plural(page.total, 'key')} in total`}.{' '}
-          {limit < 500 && (
-            <button type="button" class="button small" onClick={() => setLimit(500)}>
-              Show up to 500
-            </button>
-          )}
-        </p>
+      <MoreRows page={page} />
+      {page?.more === true && limit < 500 && (
+        <button type="button" class="button small" onClick={() => setLimit(500)}>
+          Show up to 500
+        </button>
       )}
     </section>
   )

@@ -4,6 +4,9 @@ import { formatCount } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
+/** See `StoreView.queues`. */
+const MAX_QUEUES = 100
+
 function countColumn(
   id: Exclude<keyof QueueView, 'name' | 'isPaused'>,
   label: string,
@@ -44,6 +47,7 @@ export function QueueTable({ store }: { readonly store: StoreView }) {
         keyOf={({ name }) => name}
         param="sortQueues"
       />
+      {store.queues.length >= MAX_QUEUES && <p class="soft">Only the {MAX_QUEUES} longest queues are listed.</p>}
     </section>
   )
 }

@@ -55,7 +55,7 @@ export function StorePanel() {
         <StoreQuorum store={current} />
         <QueueTable store={current} />
         <StoreNodes store={current} />
-        <RoleTable store={current} />
+        <RoleTable key={`roles of ${current.name}`} store={current} />
         {overview.redacted ? <RedactedNote /> : <KeyTable key={current.name} store={current.name} />}
         <FunctionTable store={current} />
       </Tabs>
@@ -75,7 +75,7 @@ function Facts({ store }: { readonly store: StoreView }) {
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
       </Badge>
       <Badge>epoch {epoch}</Badge>
-      {members.length > 0 && <Badge>members: {members.map(shortName).join(', ')}</Badge>}
+      {members.length > 0 && <Badge title={members.join(', ')}>{plural(members.length, 'member')}</Badge>}
     </p>
   )
 }

@@ -30,7 +30,7 @@ export function StoreQuorum({ store: { quorum } }: { readonly store: StoreView }
     <section class="block" aria-labelledby="voters-title">
       <h3 id="voters-title">Voters</h3>
       <p>{quorum.summary}.</p>
-      <p class="badges">
+      <p class="badges voters">
         {quorum.voters.map(({ isConnected, node }) => (
           <Badge key={node} tone={isConnected ? 'good' : 'bad'}>
             {isConnected ? node : `${node} is missing`}
