@@ -33,7 +33,7 @@ const server = createServer(async (request, response) => {
     console.error(error)
     response.writeHead(500).end()
   }
-}).listen(8080)
+}).listen(process.env.PORT ?? 8080)
 
 async function shutDown() {
   await node.leave({ servers: [server] })

@@ -65,7 +65,7 @@ describe('examples/deploy', () => {
     expect(ingress[0]._from).toEqual([{ podSelector }])
     expect(ingress[0].ports).toEqual([{ port: 4369 }, { port: Number(pods.TSUNAGI_PORTS) }])
     const [{ name, containerPort }] = container.ports
-    expect(program).toContain(`listen(${containerPort})`)
+    expect(program).toContain(`listen(process.env.PORT ?? ${containerPort})`)
     expect([container.readinessProbe.httpGet.port, ingress[1].ports[0].port]).toEqual([name, name])
   })
 
@@ -78,6 +78,12 @@ describe('examples/deploy', () => {
     }
     expect([compose.environment.XDG_STATE_HOME, compose.volumes]).toEqual(['/data', ['data:/data']])
     expect(fly).toMatch(/^XDG_STATE_HOME = "\/data"$[\s\S]*^destination = "\/data"$/m)
+  })
+
+  it('shop.service: is printed in the manual, and keeps its stores in its state directory', () => {
+    const unit = read('shop.service')
+    expect(read('../../docs/operate/deployment.md')).toContain(unit)
+    expect(unit).toContain(`TSUNAGI_STORE=file:/var/lib/${/^StateDirectory=(.*)$/m.exec(unit)?.[1]}\n`)
   })
 
   it('kubernetes.yaml: matches the schema of the API', () => {

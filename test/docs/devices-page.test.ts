@@ -1,8 +1,9 @@
 /** @module-tag long */
 /** Runs the programs of docs/operate/devices.md with real Avahi, and checks what the page says about other setups. */
-import { readdirSync } from 'node:fs'
+import { mkdtempSync, readdirSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { HomeNetwork, missingForHomeNetwork } from '../support/home-network.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { describeNeeding } from '../support/tools.ts'
@@ -45,6 +46,18 @@ function program(options: object): string[] {
   return ['--input-type=module', '--eval', source]
 }
 
+/** The arguments for a device with the guide's store setting, which prints the result of each increment. */
+function counter(name: keyof typeof HOSTS): string[] {
+  const [, stores] = /Set `(stores: .*?)` on every device/.exec(read(page)) ?? []
+  const identity = name === 'hub' ? "name: 'hub@hub.local'" : `name: 'sensor@${name}.local', connectTo: 'hub@hub.local'`
+  const source = `
+    import { setTimeout } from 'node:timers/promises'
+    import { startNode } from ${JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)}
+    const node = await startNode({ ${identity}, listen: { host: '0.0.0.0' }, netTickTime: 16_000, ${stores} })
+    for (; ; await setTimeout(200)) await node.store().increment('readings').then((n) => console.log('count ' + n), () => {})`
+  return ['--input-type=module', '--eval', source]
+}
+
 describeNeeding('devices with Avahi', missingForHomeNetwork(), () => {
   it("recover from a power cut of each of the guide's devices", slow, async () => {
     await using network = new HomeNetwork()
@@ -59,6 +72,33 @@ describeNeeding('devices with Avahi', missingForHomeNetwork(), () => {
     }
     await network.cutPower('hub')
     await expectReadings(boot(network, 'hub'))
+  })
+
+  it('lose no write to power cuts, and the hub writes while all sensors are off', slow, async () => {
+    const disks = mkdtempSync(join(tmpdir(), 'tsunagi-devices-'))
+    onTestFinished(() => rmSync(disks, { recursive: true, force: true }))
+    await using network = new HomeNetwork()
+    const started: OsProcess[] = []
+    const bootCounter = (name: keyof typeof HOSTS): OsProcess => {
+      const device = network.powerOn(name, HOSTS[name], counter(name), { TSUNAGI_STORE: `file:${join(disks, name)}` })
+      started.push(device)
+      return device
+    }
+    const expectWrite = (device: OsProcess) => expectLine(device, /^count \d+$/, device.output.length)
+
+    await Promise.all([bootCounter('hub'), ...SENSORS.map(bootCounter)].map(expectWrite))
+    await network.cutPower('hub')
+    const hub = bootCounter('hub')
+    await Promise.all(started.slice(1).map(expectWrite))
+
+    for (const sensor of SENSORS) await network.cutPower(sensor)
+    for (const _ of SENSORS) await expectWrite(hub)
+    await network.cutPower('hub')
+    await Promise.all([bootCounter('kitchen'), bootCounter('hub')].map(expectWrite))
+
+    // A lost increment would be acknowledged again.
+    const counts = started.flatMap(({ output }) => output.filter((line) => line.startsWith('count ')))
+    expect(counts).toEqual([...new Set(counts)])
   })
 
   it("recover when the guide's sensor and hub get new addresses", slow, async () => {

@@ -1,5 +1,5 @@
 // The Kubernetes scenarios of test/scenarios/run.mjs. Each applies a manifest of examples/deploy, unchanged, and restarts it under load.
-const deployment = { manifest: 'kubernetes.yaml', resource: 'deployment/tsunagi' }
+const deployment = { manifest: 'kubernetes.yaml', resource: 'deployment/tsunagi', scalesTo: [1, 5, 1] }
 const statefulSet = { manifest: 'statefulset.yaml', resource: 'statefulset/tsunagi' }
 
 /**

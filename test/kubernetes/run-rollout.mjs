@@ -1,6 +1,6 @@
 // Runs one Kubernetes scenario for test/scenarios/run.mjs, which gives it a network namespace with no route to the outside.
 import { randomBytes } from 'node:crypto'
-import { copyFileSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { until } from '../scenarios/clock.mjs'
@@ -14,7 +14,7 @@ import { Visitor } from './visitor.mjs'
 const examples = fileURLToPath(new URL('../../examples/deploy/', import.meta.url))
 
 const { name, build, size, env, jobLog, log, logFile, finish } = await openScenario({ timeoutMs: 480_000 })
-const { hasDnsCache, isExample, manifest, resource } = rollouts[name]
+const { hasDnsCache, isExample, manifest, resource, scalesTo = [] } = rollouts[name]
 
 const controlPlane = new ControlPlane({
   directory: join(env.HOME, 'control-plane'),
@@ -22,7 +22,6 @@ const controlPlane = new ControlPlane({
 })
 await controlPlane.start({ hasDnsCache })
 
-copyFileSync(join(examples, 'node.mjs'), join(build, 'node.mjs'))
 const image = {
   cwd: build,
   command: [process.execPath, isExample ? 'node.mjs' : 'app.mjs'],
@@ -54,6 +53,14 @@ await controlPlane.kubectl('rollout', 'restart', resource)
 await controlPlane.kubectl('rollout', 'status', resource)
 await kubelet.terminated()
 await checker.progress()
+
+for (const replicas of scalesTo) {
+  log(`scaling to ${replicas}`)
+  await controlPlane.kubectl('scale', resource, `--replicas=${replicas}`)
+  if (!(await until(() => kubelet.urls.length === replicas, 120_000))) throw new Error(`scaling to ${replicas} stalled`)
+  await kubelet.terminated()
+  await checker.progress()
+}
 
 log('auditing')
 const [, rolloutLog] = readFileSync(logFile, 'utf8').split('rolling out')

@@ -94,6 +94,12 @@ export function install(path, handler) {
     cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
     appendFileSync(join(folder, 'app.mjs'), documentedCode(handler))
     writeFileSync(join(folder, 'server.mjs'), productionProgram(handler))
+    const example = readFileSync(join(here, '../../examples/deploy/node.mjs'), 'utf8')
+    writeFileSync(join(folder, 'node.mjs'), example)
+    writeFileSync(
+      join(folder, 'node-without-handler.mjs'),
+      example.slice(0, example.indexOf('async function shutDown')),
+    )
     return folder
   } finally {
     rmSync(work, { recursive: true, force: true })

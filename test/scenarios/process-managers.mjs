@@ -14,10 +14,10 @@ const PROBE_TIMEOUT_MS = 5000
 const START_TIMEOUT_MS = 60_000
 const IN_CONTAINER = ['unshare', '--pid', '--mount-proc', '--kill-child']
 
-const exitWithParent = new URL('inject-faults.mjs', import.meta.url).href
+export const exitWithParent = new URL('inject-faults.mjs', import.meta.url).href
 const { resolve } = createRequire(import.meta.url)
 
-function launchLogged(args, { cwd, env, log, within = [] }) {
+export function launchLogged(args, { cwd, env, log, within = [] }) {
   const child = launch([...within, process.execPath, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
   for (const stream of [child.stdout, child.stderr]) {
     createInterface(stream).on('line', (line) => log(`${child.pid}: ${line}`))

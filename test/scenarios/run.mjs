@@ -10,6 +10,7 @@ import { rollouts } from '../kubernetes/rollouts.mjs'
 import { deploys } from './deploys.mjs'
 import { failures, libfaketime } from './failures.mjs'
 import { cache, install, installDependencies } from './install.mjs'
+import { platformScenarios } from './platforms/platforms.mjs'
 import { recipeScenarios } from './recipes/recipes.mjs'
 import { cells } from './year/table.mjs'
 
@@ -22,6 +23,7 @@ const scenariosByScript = {
   'run-deploy.mjs': deploys,
   'run-production.mjs': { 'deploy/production': {}, 'deploy/production+pooler': {} },
   'recipes/run-recipe.mjs': recipeScenarios,
+  'platforms/run-platform.mjs': platformScenarios,
   '../kubernetes/run-rollout.mjs': rollouts,
 }
 const names = Object.values(scenariosByScript).flatMap(Object.keys)
@@ -35,6 +37,7 @@ Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
   SCENARIO       a name, in which * matches anything, or "failures" (default: all)
   --sessions N   sessions to seed (default: ${FULL_SIZE.sessions}, or ${CELL_SIZE.sessions} in year/*)
   --jobs N       jobs to seed (default: ${FULL_SIZE.jobs}, or ${CELL_SIZE.jobs} in year/*)
+  --deploys N    deploys in platform/* (default: 20, or 3 where each waits for a lock)
   --repeat N     runs of each scenario (default: 1)
   --at-once N    concurrent runs (default: 1)
   --shard I/N    only every Nth run, starting with the Ith
@@ -46,14 +49,14 @@ Scenarios:
 }
 
 function parseCommandLine() {
-  const counts = ['sessions', 'jobs', 'repeat', 'at-once']
+  const counts = ['sessions', 'jobs', 'deploys', 'repeat', 'at-once']
   const options = Object.fromEntries([...counts, 'shard', 'handler'].map((option) => [option, { type: 'string' }]))
   const { positionals, values } = parseArgs({ allowPositionals: true, options })
 
   const [path, ...patterns] = positionals
   if (path === undefined) throw new Error('PACKAGE is missing')
 
-  const [sessions, jobs, repeat = 1, atOnce = 1] = counts.map((option) => {
+  const [sessions, jobs, deploys, repeat = 1, atOnce = 1] = counts.map((option) => {
     if (values[option] === undefined) return undefined
     const value = Number(values[option])
     if (!Number.isInteger(value) || value < 1) throw new Error(`--${option} must be a positive integer`)
@@ -80,7 +83,7 @@ function parseCommandLine() {
     selected: [...new Set(selected)],
     sizeOf(name) {
       const fallback = name in cells ? CELL_SIZE : FULL_SIZE
-      return { sessions: sessions ?? fallback.sessions, jobs: jobs ?? fallback.jobs }
+      return { sessions: sessions ?? fallback.sessions, jobs: jobs ?? fallback.jobs, deploys }
     },
     repeat,
     atOnce,
@@ -109,6 +112,8 @@ function missingFor(name) {
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
   if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'unshare'))
     return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
+  if (name in platformScenarios && !has('dnsmasq', 'ip', 'nsenter', 'unshare'))
+    return 'root and scripts/services-setup.sh'
   if (name in cells && !has('dnsmasq', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'redis-server', 'unshare'))
     return 'root and scripts/services-setup.sh'
   if (cells[name]?.setup.server === 'pooler' && !has('pgbouncer')) return 'root and scripts/services-setup.sh'
@@ -121,7 +126,7 @@ async function run(name, title, lane) {
   const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
   const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
   const isolation = isCut(name) || name in rollouts ? ['unshare', '--net'] : []
-  if (name in recipeScenarios || name in cells)
+  if (name in recipeScenarios || name in cells || name in platformScenarios)
     isolation.push('unshare', '--net', '--ipc', '--pid', '--mount-proc', '--kill-child')
   const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
