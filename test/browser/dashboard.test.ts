@@ -5,7 +5,7 @@ import type { TimelineView } from '../../src/observe/schema/view.ts'
 import { hostRelease } from '../support/releases.ts'
 import { describeSkipped, describeTools } from '../support/tools.ts'
 import { DashboardCluster } from './dashboard-cluster.ts'
-import { launchBrowser, PANELS, PHONE, THEMES, Viewer, WIDE } from './viewer.ts'
+import { launchBrowser, PANELS, PHONE, THEMES, TOKEN, Viewer, WIDE } from './viewer.ts'
 
 const HOSTILE = '<img src=x onerror=alert(1)>'
 
@@ -20,11 +20,11 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   beforeAll(async () => {
     stage = await DashboardCluster.open({
       members: ['aki', 'haru', 'natsu'],
-      dashboards: { aki: { actions: true }, natsu: {} },
+      dashboards: { aki: { actions: true, token: TOKEN }, natsu: {} },
       texts: [HOSTILE],
     })
     browser = await launchBrowser()
-    viewer = await Viewer.open(browser, stage.url('aki'))
+    viewer = await Viewer.open(browser, stage.url('aki'), WIDE, TOKEN)
     await viewer.goTo('')
   })
 
@@ -36,7 +36,8 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
 
   /** Returns the kinds of the events about a node since a given time. */
   async function eventsAbout(node: string, since: number): Promise<string[]> {
-    const { events } = (await (await fetch(`${stage.url('aki')}api/timeline`)).json()) as TimelineView
+    const headers = { authorization: `Bearer ${TOKEN}` }
+    const { events } = (await (await fetch(`${stage.url('aki')}api/timeline`, { headers })).json()) as TimelineView
     return events.flatMap(({ at, kind, peers }) => (at >= since && peers.includes(node) ? [kind] : [])).sort()
   }
 
@@ -279,7 +280,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await viewer.goTo('timeline')
       await viewer.page.keyboard.press('p')
       await sees(viewer.page.getByText(/^Paused at/))
-      await using other = await Viewer.open(browser, stage.url('aki'))
+      await using other = await Viewer.open(browser, stage.url('aki'), WIDE, TOKEN)
       await other.goTo('')
       await stage.kill('haru')
       await sees(other.verdict.filter({ hasText: 'haru is lost' }))
@@ -314,7 +315,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   })
 
   it('shows a list first on a phone, with untruncated columns and large touch targets', async () => {
-    await using phone = await Viewer.open(browser, stage.url('aki'), PHONE)
+    await using phone = await Viewer.open(browser, stage.url('aki'), PHONE, TOKEN)
     await phone.goTo('')
     await sees(phone.row('Nodes and their connections', 'haru').getByText('connected'))
     for (const panel of [...PANELS, 'nodes/aki%40127.0.0.1']) {
@@ -328,7 +329,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   })
 
   it('loads at most 150 kB, only from its own server, without errors', async () => {
-    await using fresh = await Viewer.open(browser, stage.url('aki'))
+    await using fresh = await Viewer.open(browser, stage.url('aki'), WIDE, TOKEN)
     const sizes: Promise<number>[] = []
     fresh.page.on('requestfinished', (request) => {
       if (!request.url().includes('/api/')) sizes.push(request.sizes().then(({ responseBodySize }) => responseBodySize))

@@ -7,10 +7,9 @@ import { openDashboard } from '../../src/observe/dashboard.ts'
 import { Cluster } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
 import { describeTools } from '../support/tools.ts'
-import { launchBrowser, PHONE, Viewer } from './viewer.ts'
+import { launchBrowser, PHONE, TOKEN, Viewer, WIDE } from './viewer.ts'
 
 const POLL = { timeout: 45_000 }
-const TOKEN = '0123456789abcdef0123456789abcdef'
 const NAMES = [1, 2, 3].map((host) => `app@127.0.0.${host}`)
 
 class Room extends Actor {
@@ -44,8 +43,7 @@ describeTools('the dashboard of three nodes with one short name and long lists',
     for (const node of nodes) node.pubsub('App')
     dashboard = await openDashboard(nodes[0], { token: TOKEN })
     browser = await launchBrowser()
-    viewer = await Viewer.open(browser, dashboard.url)
-    await viewer.page.goto(`${dashboard.url}?token=${TOKEN}`)
+    viewer = await Viewer.open(browser, dashboard.url, WIDE, TOKEN)
   }, 120_000)
 
   afterAll(async () => {
@@ -102,8 +100,7 @@ describeTools('the dashboard of three nodes with one short name and long lists',
     for (const _ of [1, 2])
       store.lock('geocoder', { concurrency: 3, timeout: 100_000, signal: giveUp.signal }).catch(() => {})
 
-    await using phone = await Viewer.open(browser, dashboard.url, PHONE)
-    await phone.page.goto(`${dashboard.url}?token=${TOKEN}`)
+    await using phone = await Viewer.open(browser, dashboard.url, PHONE, TOKEN)
     await phone.goTo('store')
     await sees(phone.row(/^Locks/, 'geocoder').getByRole('cell', { name: '3 of 3 held, 2 waiting' }))
     const names = phone.page.getByRole('table', { name: /^Locks/ }).getByRole('rowheader')

@@ -6,7 +6,7 @@ import { Actor } from '../../src/index.ts'
 import { openDashboard } from '../../src/observe/dashboard.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { describeTools } from '../support/tools.ts'
-import { launchBrowser, PHONE, Viewer } from './viewer.ts'
+import { launchBrowser, PHONE, TOKEN, Viewer, WIDE } from './viewer.ts'
 
 describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () => {
   it('shows notices and job counts, and calls no node hidden', { timeout: 180_000 }, async () => {
@@ -46,9 +46,9 @@ describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () 
     await node.start({ handleCall: () => 1 }, { name: 'zebra' })
     await using _lock = await node.store().lock('invoice:2027:quarterly-reconciliation-of-accounts')
 
-    await using dashboard = await openDashboard(node)
+    await using dashboard = await openDashboard(node, { token: TOKEN })
     await using browser = await launchBrowser()
-    await using viewer = await Viewer.open(browser, dashboard.url)
+    await using viewer = await Viewer.open(browser, dashboard.url, WIDE, TOKEN)
     await viewer.page.setViewportSize(PHONE)
 
     await viewer.goTo('store')

@@ -24,6 +24,8 @@ export const PANELS = [
 
 export const WIDE = { width: 1280, height: 800 }
 export const PHONE = { width: 390, height: 844 }
+/** A dashboard shows keys, locks and topics only if it has a token. */
+export const TOKEN = '0123456789abcdef0123456789abcdef'
 export const THEMES = ['light', 'dark'] as const
 
 function findExecutable(program: string): string {
@@ -71,10 +73,12 @@ export class Viewer implements AsyncDisposable {
     page.on('request', (request) => this.requests.push(request.url()))
   }
 
-  static async open(browser: Browser, url: string, viewport = WIDE): Promise<Viewer> {
+  /** @param token sent with every request, so that the page needs no login */
+  static async open(browser: Browser, url: string, viewport = WIDE, token?: string): Promise<Viewer> {
     const phone = viewport === PHONE
     const options = { viewport, hasTouch: phone, isMobile: phone, ignoreHTTPSErrors: true } as const
     const context = await browser.newContext({ ...options, colorScheme: 'light', reducedMotion: 'reduce' })
+    if (token !== undefined) await context.setExtraHTTPHeaders({ authorization: `Bearer ${token}` })
     return new Viewer(context, await context.newPage(), url)
   }
 
