@@ -117,7 +117,7 @@ describe('examples/deploy', () => {
     }
 
     // An explicit deadline would cut the handover short.
-    expect(program).toContain('node.leave()')
+    expect(program).toContain('node.leave({ servers: [server] })')
     const killTimeouts = [
       manifest('Deployment').spec.template.spec.terminationGracePeriodSeconds,
       statefulSet.spec.template.spec.terminationGracePeriodSeconds,
