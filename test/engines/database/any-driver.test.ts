@@ -6,7 +6,7 @@
 import { randomUUID } from 'node:crypto'
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
-import { PAGE_ROWS } from '../../../src/engines/database/driver.ts'
+import { NODE_PREFIX, PAGE_ROWS } from '../../../src/engines/database/driver.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import { RedisConnection } from '../../../src/engines/database/redis/redis-connection.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
@@ -39,6 +39,8 @@ describeServer(REDIS, 'with any driver', (server) => {
     await using cluster = await startCluster(1, { clock, logger: silentLogger })
     using spy = vi.spyOn(RedisConnection.prototype, 'scan')
     spy.mockImplementation(async function (this: RedisConnection, ...args) {
+      // The check for rivals scans during the first heartbeat, so it cannot wait for one.
+      if (args[1] === NODE_PREFIX) return await scan.apply(this, args)
       await sessionOf(store).renew()
       clock.advance(20_000)
       return await scan.apply(this, args)
