@@ -434,7 +434,8 @@ export class StoreSimulation {
       for (const save of saves) this.#write(process, save)
       if (saves.some(({ meta }) => meta)) process.disk?.markCommitted(committed)
       if (process.diskFailed) return
-      process.saves = process.saves.slice(saves.length)
+      // A repair may have replaced the queue while this write was pending.
+      process.saves = process.saves.filter((save) => !saves.includes(save))
       const { id } = saves.at(-1) as PendingSave
       this.handle(process, (now) => process.replica.saved(id, now))
       this.#save(process)
