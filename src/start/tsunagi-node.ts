@@ -22,7 +22,7 @@ import { checkoutFeatures, reportOtherCheckout } from '../cluster/other-checkout
 import type { Topology } from '../cluster/topology.ts'
 import { checkTopologies, Topologies } from '../cluster/topology.ts'
 import type { TopologyOptions } from '../cluster/topology-options.ts'
-import { mesh } from '../engines/embedded/embedded-engine.ts'
+import { mesh, provideStandIns } from '../engines/embedded/embedded-engine.ts'
 import { foundingOf } from '../engines/embedded/founding/founding.ts'
 import {
   type ClusterMetadata,
@@ -227,7 +227,10 @@ export class TsunagiNode extends LocalNode {
     this.#stores = new Stores(this, storeDefaults, mesh(), fallback)
     const founding = foundingOf(this)
     // The CLI's TSUNAGI_STORE says nothing about the cluster that it visits.
-    if (fallback !== 'visitor') founding.placements = this.#stores
+    if (fallback !== 'visitor') {
+      founding.placements = this.#stores
+      provideStandIns(this, this.#stores)
+    }
     const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
     if (observable !== undefined) new ReportService(this, observable, observe)
     announceCleanExit(this, this.core, this.services)

@@ -5,6 +5,7 @@ import { nextTick } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
 import { internalsOf } from '../../node/internals.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 import type { ReadinessSource } from '../../node/readiness.ts'
 import type {
   Applied,
@@ -20,6 +21,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
+import type { StorePlacements } from '../../store/engine/placement.ts'
 import type { StoreError } from '../../store/engine/store-error.ts'
 import { ValueDecoder } from '../../store/engine/stored-entry.ts'
 import type { Version } from '../../store/engine/version.ts'
@@ -35,7 +37,7 @@ import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { logLoaderChange } from './loader-change.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
-import { closeOnExit, resignOnSigterm } from './process-end.ts'
+import { closeOnExit, resignOnSignal } from './process-end.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
 import type { ReplicaAction } from './replication/log/actions.ts'
@@ -44,6 +46,8 @@ import { CLEAR_MARKER } from './replication/log/log.ts'
 import type { ReplicaMessage, Request } from './replication/log/messages.ts'
 import { withoutSizeRecords } from './replication/log/size-records.ts'
 import type { VoterReplica } from './replication/raft/voter-replica.ts'
+import { StandInRequests } from './stand-in-requests.ts'
+import { standInsOf } from './stand-ins.ts'
 import { warnIfClockStands } from './standing-clock.ts'
 import { StoreFounder } from './store-founder.ts'
 import { Ticker, type TickerHost } from './ticker.ts'
@@ -69,6 +73,11 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
  */
 export function mesh(): EngineFactory {
   return factory
+}
+
+/** Lets a node keep its peers' stores while its application has not opened them: see `stand-ins.ts`. */
+export function provideStandIns(host: LocalNode, placements: StorePlacements): void {
+  standInsOf(host).provide(placements, (context) => new EmbeddedStoreEngine(context, true))
 }
 
 /** Maximum number of snapshot changes delivered per event loop turn. */
@@ -98,6 +107,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #capacity: Capacity
   readonly #quota: DiskQuota
   readonly #ticker: Ticker
+  readonly #standIns: StandInRequests
   readonly #unregister: readonly (() => void)[]
   #stopWaitingForGate: (() => void) | undefined
   #isFlushDue = false
@@ -107,12 +117,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   #hasReceived = false
   #fakeClockCheck: Timer | undefined
   #closing: Promise<void> | undefined
+  #released: Promise<void> | undefined
 
   /**
    * @throws OptionError; TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`; StoreError `ERR_STORE_LOCKED`; a file system
    *   error
    */
-  constructor(context: EngineContext) {
+  constructor(context: EngineContext, isStandIn = false) {
     const { host, observer, options } = context
     this.#context = context
     this.description = `store ${context.name}`
@@ -126,6 +137,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const reader = new ValueDecoder(context.terms, context.clock, rules)
     const replica = createReplica(context, reader)
     this.#replica = replica
+    const standInClosed = standInsOf(host).abort(context.name)
+    this.#standIns = new StandInRequests(context, replica, isStandIn)
     this.#admission = new Admission(context, reader)
     this.#changes = new ChangeQueue((change) => observer.change?.(change))
 
@@ -160,12 +173,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     })
 
     this.#founder = new StoreFounder(context, replica, this.#lifecycle, {
+      isStandIn,
       handle: (event) => this.#handle(event),
       diskObstacle: () => this.#storage?.foundingObstacle,
     })
 
     try {
-      this.#open()
+      this.#open(standInClosed)
     } catch (error) {
       this.#founder.close()
       this.#capacity.close()
@@ -173,7 +187,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       throw error
     }
 
-    internalsOf(host).readiness.add(this)
+    if (!isStandIn) internalsOf(host).readiness.add(this)
     this.#unregister = [
       this.#joinShutdown(),
       closeOnExit({ closeNow: () => this.#closeReplica(), flushLinks: () => this.#channel.flushBeforeExit() }),
@@ -340,7 +354,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   async #close(): Promise<void> {
     const { clock, host } = this.#context
-    this.#stopWaitingForGate?.()
     internalsOf(host).readiness.delete(this)
     this.#lifecycle.close(clock.now(), internalsOf(host).shutdown.confirmMs)
     if (!this.#isClosed) {
@@ -350,6 +363,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     }
 
     if (!this.#hasSaidBye) this.#replica.flush(clock.now())
+    await this.abort()
+  }
+
+  /** Closes without moving the vote. Only the directory is released asynchronously. */
+  abort(): Promise<void> {
+    if (this.#released !== undefined) return this.#released
+    this.#stopWaitingForGate?.()
     this.#closeReplica()
     for (const unregister of this.#unregister) unregister()
     this.#founder.close()
@@ -357,7 +377,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#capacity.close()
     this.#quota.close()
     this.#channel.close()
-    await this.#storage?.close()
+    this.#released = this.#storage?.close() ?? Promise.resolve()
+    return this.#released
   }
 
   /** Ends this incarnation for good, and only then says `bye`, which its peers take as proof of that. Idempotent. */
@@ -366,7 +387,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#hasSaidBye = true
     this.#lifecycle.abort()
     this.#ticker.stop()
-    resignOnSigterm(this.#resign, false)
+    resignOnSignal(this.#resign, false)
     this.#replica.close()
     this.#executeActions()
     this.#calls.close(this.#closedError())
@@ -376,15 +397,23 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   readonly #resign = (): Promise<void> => {
-    this.#handle(() => this.#replica.resign())
-    return this.#waiters.until(() => !this.#replica.isHandingOver)
+    this.#standIns.isNodeLeaving = true
+    this.#handle((now) => {
+      this.#replica.resign()
+      this.#standIns.update(now)
+    })
+    return this.#waiters.until(() => !this.#replica.isHandingOver && this.#standIns.heirs.length === 0)
   }
 
-  /** Opens the directory, if any, once the node has found no incompatible peer. */
-  #open(): void {
+  /** Opens the directory, if any, once the node has found no incompatible peer, and its stand-in has closed. */
+  #open(standInClosed: Promise<void> | undefined): void {
     const { clock, host } = this.#context
     const { versionGate } = internalsOf(host)
     const open = (isLate: boolean): void => (this.#storage === undefined ? this.#join() : this.#storage.open(isLate))
+    if (standInClosed !== undefined) {
+      this.#lifecycle.directoryPending('it is still taking over from its stand-in', 'loading', clock.now())
+      return void standInClosed.then(() => this.#isClosed || open(true))
+    }
     // A store in memory has no files to change, and waits for the same peers before it is founded.
     if (this.#storage === undefined || versionGate.isOpen) return open(false)
 
@@ -413,7 +442,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         if (!shutdown.hasReached('drain')) return
         // Later writes are not awaited, because code that never stops writing would use up the deadline.
         if (phase === 'handover') hasPendingWrites ??= this.#calls.trackWrites()
-        this.#handle(() => this.#lifecycle.handOver(shutdown.leftMs, hasPendingWrites?.()))
+        this.#standIns.isNodeLeaving = true
+        this.#handle((now) => {
+          this.#lifecycle.handOver(shutdown.leftMs, hasPendingWrites?.())
+          this.#standIns.update(now)
+        })
       },
     })
   }
@@ -447,6 +480,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         this.#capacity.tick(now)
         this.#quota.update()
         this.#votersChanged()
+        this.#standIns.update(now)
       },
       isQuiet: (now) => this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now),
       keepsProcessAlive: () => this.#lifecycle.phase === 'closing',
@@ -508,9 +542,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   #votersChanged(): void {
     const { copy, hasVote, options, peers, voters } = this.#replica
     this.#configuration = voters.configuration
-    const isElsewhere = [...peers.values()].some((peer) => peer.profile.user !== options.profile.user)
+    const mayStandIn = options.durable && internalsOf(this.#context.host).siblings.some((name) => !peers.has(name))
+    const isElsewhere = mayStandIn || [...peers.values()].some((peer) => peer.profile.user !== options.profile.user)
     const canMove = hasVote && !voters.configuration?.isFixed && !copy.isLeaving && !this.#isClosed
-    resignOnSigterm(this.#resign, canMove && isElsewhere)
+    resignOnSignal(this.#resign, canMove && isElsewhere)
   }
 
   #receive(peer: string, message: ReplicaMessage): void {

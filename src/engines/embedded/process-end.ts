@@ -2,7 +2,8 @@
 // one listener for all stores, because Node.js warns about more than ten.
 import { systemClock } from '../../base/clock.ts'
 
-/** How long SIGTERM can be delayed if the application has no handler for it. */
+const SIGNALS = ['SIGTERM', 'SIGINT'] as const
+/** How long a signal can be delayed if the application has no handler for it. */
 const RESIGN_TIMEOUT_MS = 1000
 
 /** A store that is open. */
@@ -36,16 +37,17 @@ export function closeOnExit(store: ExitingStore): () => void {
   }
 }
 
-function resignAll(): void {
+function resignAll(signal: NodeJS.Signals): void {
   // This listener runs first, so the application's `once` listeners are still registered.
-  const isHandled = process.listenerCount('SIGTERM') > 0
+  const isHandled = process.listenerCount(signal) > 0
   const resigned = Promise.all(Array.from(voters, (resign) => resign()))
   voters.clear()
+  stopListening()
   if (isHandled) return
 
   const raise = (): void => {
     timer.cancel()
-    if (!hasRaised) process.kill(process.pid, 'SIGTERM')
+    if (!hasRaised) process.kill(process.pid, signal)
     hasRaised = true
   }
   let hasRaised = false
@@ -54,12 +56,16 @@ function resignAll(): void {
 }
 
 /**
- * Sets whether a store resigns on SIGTERM. Without that, a container that never calls `leave()` would take its vote with
+ * Sets whether a store resigns on SIGTERM and SIGINT. Without that, a container that never calls `leave()` would take its vote with
  * it, and its successor in another container could not prove that it has exited.
  */
-export function resignOnSigterm(resign: Resign, isNeeded: boolean): void {
+export function resignOnSignal(resign: Resign, isNeeded: boolean): void {
   if (voters.has(resign) === isNeeded) return
-  if (isNeeded && voters.size === 0) process.prependOnceListener('SIGTERM', resignAll)
+  if (isNeeded && voters.size === 0) for (const signal of SIGNALS) process.prependOnceListener(signal, resignAll)
   voters[isNeeded ? 'add' : 'delete'](resign)
-  if (voters.size === 0) process.off('SIGTERM', resignAll)
+  if (voters.size === 0) stopListening()
+}
+
+function stopListening(): void {
+  for (const signal of SIGNALS) process.off(signal, resignAll)
 }

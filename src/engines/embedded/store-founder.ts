@@ -12,6 +12,8 @@ const GUEST_PROBLEM =
 
 /** What a {@link StoreFounder} needs from the engine. */
 interface FounderHost {
+  /** A stand-in exists to keep a store, so it must never found an empty one. */
+  readonly isStandIn: boolean
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
   /** See `Storage.foundingObstacle`. */
@@ -49,7 +51,7 @@ export class StoreFounder implements Founder {
   }
 
   get isCandidate(): boolean {
-    return this.#replica.isCandidate && this.#startProblem === undefined
+    return !this.#host.isStandIn && this.#replica.isCandidate && this.#startProblem === undefined
   }
 
   get obstacle(): string | undefined {

@@ -54,12 +54,15 @@ describe.each(['loader', 'follower'] as const)('if the %s of two voters', (role)
     expect(await ask(staying, 'put after 20000')).toBe('after,before')
   })
 
-  it('gets SIGTERM, it gives up its vote, and then dies of that signal', async () => {
-    const [ending, staying] = await startPair(role)
-    ending.kill('SIGTERM')
-    expect(await ending.exited).toEqual({ code: null, signal: 'SIGTERM' })
-    expect(await ask(staying, 'put after 20000')).toBe('after,before')
-  })
+  it.each(['SIGTERM', 'SIGINT'] as const)(
+    'gets %s, it gives up its vote, and then dies of that signal',
+    async (signal) => {
+      const [ending, staying] = await startPair(role)
+      ending.kill(signal)
+      expect(await ending.exited).toEqual({ code: null, signal })
+      expect(await ask(staying, 'put after 20000')).toBe('after,before')
+    },
+  )
 })
 
 it('a voter with a SIGTERM handler of its own gives up its vote, keeps working, and sees the signal once', async () => {

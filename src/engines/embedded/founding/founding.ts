@@ -85,7 +85,7 @@ export function foundingOf(host: LocalNode): FoundingService {
 
 /** Connects each store's {@link Backing} to the node. It also answers for the stores that the node has not opened. */
 export class FoundingService {
-  placements: StorePlacements = { ownOptions: () => [], locate: () => ({}) }
+  placements: Pick<StorePlacements, 'locate' | 'ownOptions'> = { ownOptions: () => [], locate: () => ({}) }
   readonly #internals: NodeInternals
   readonly #process: ServiceProcess
   readonly #run = RUN_PREFIX + randomUUID()
