@@ -122,7 +122,9 @@ export class TsunagiSessionStore extends SessionStore {
       const remember = (version: Version | undefined): void => {
         if (version !== undefined) this.#setOrigin(session, { key, version }, session instanceof Session)
       }
-      const origin = this.#origins.get(session) ?? this.#origins.get(session?.cookie)
+      // A session that express-session has constructed is no copy, even if it was given the cookie of its predecessor.
+      const isOriginal = session instanceof Session && Object.hasOwn(session, 'req')
+      const origin = this.#origins.get(session) ?? (isOriginal ? undefined : this.#origins.get(session?.cookie))
       if (origin?.key !== key || next.lifetimeMs <= 0) {
         return remember(await this.#access.write(key, () => write(sessions, key, next)))
       }

@@ -6,8 +6,8 @@ import { checkRestored, findTypeFailure } from '../../erlang/term/opaque-value.t
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
-import { adoptValue, copyValue, lostWriteError, OwnedValue, rejectGetter } from '../records/owned-value.ts'
-import { LinkedState, snapshotState, snapshotWithLinks } from '../records/snapshot.ts'
+import { adoptValue, copyValue, lostWriteError, OwnedValue, rejectUnstorable } from '../records/owned-value.ts'
+import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/snapshot.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import type { ReportingHost } from '../runtime/problems.ts'
 
@@ -37,6 +37,11 @@ export class ActorState {
   #isMigrated = false
   /** Code outside a turn had changed the state before the running turn, so a `readOnly` method is not blamed for it. */
   #hadPendingChange = false
+  /**
+   * The top-level fields that the state has had by default. Each snapshot names the ones that are missing, so that the
+   * next start can tell a removed field from one that a newer class adds.
+   */
+  #defaultFields: readonly string[] = []
   readonly #host: ReportingHost
   readonly #activation: StateOwner
   readonly #state: OwnedValue
@@ -48,9 +53,10 @@ export class ActorState {
 
     const initial = actor.state
     // Adding defaults to a stored state would run a getter, and keep its result.
-    rejectGetter(ObjectGraph.of(initial, this.#types), 'this.state')
+    rejectUnstorable(ObjectGraph.of(initial, this.#types), 'this.state')
     if (stored === undefined) activation.connections?.linkData(undefined)
     const loaded = stored === undefined ? copyValue(initial, this.#types) : this.#load(stored, initial)
+    if (isPlainObject(initial)) this.#defaultFields = [...new Set([...this.#defaultFields, ...Object.keys(initial)])]
     const state = new OwnedValue(loaded, this.#types, () => activation.connections?.usedData() ?? [])
     state.watchInitial(initial)
     this.#state = state
@@ -76,9 +82,11 @@ export class ActorState {
   }
 
   #takeSnapshot(graph: ObjectGraph, previous = this.#snapshot): EncodedTerm {
-    rejectGetter(graph, 'this.state')
+    rejectUnstorable(graph, 'this.state')
+    const { root, links } = graph
+    const removed = isPlainObject(root) ? this.#defaultFields.filter((name) => !Object.hasOwn(root, name)) : []
     try {
-      return snapshotWithLinks(graph.root, graph.links, previous, this.#types)
+      return snapshotAnnotated(root, links, removed, previous, this.#types)
     } catch (error) {
       if (!hasCode(error, 'ERR_ENCODE')) throw error
       const { message, path = '' } = error as Partial<EncodeError>
@@ -89,7 +97,7 @@ export class ActorState {
 
   #decode(snapshot: EncodedTerm): unknown {
     const state = decodeValue(snapshot.bytes, VALUE_TERMS, this.#types)
-    if (snapshot instanceof LinkedState) applyLinks(state, decodeValue(snapshot.links.bytes) as Link[])
+    if (snapshot instanceof AnnotatedState) applyLinks(state, decodeValue(snapshot.links.bytes) as Link[])
     return state
   }
 
@@ -97,6 +105,9 @@ export class ActorState {
     const { id, type } = this.#activation
     const decoded = checkRestored(this.#decode(stored))
     this.#activation.connections?.linkData(decoded)
+    const removed = stored instanceof AnnotatedState ? stored.removed : undefined
+    // The names are kept even if this class lacks the fields, because a rolling deploy may return to one that has them.
+    if (removed !== undefined) this.#defaultFields = decodeValue(removed.bytes) as string[]
     const migrated = type.migrate === undefined ? decoded : this.#migrate(decoded, type.migrate, id)
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
@@ -105,7 +116,9 @@ export class ActorState {
       type.migrate !== undefined && this.#takeSnapshot(ObjectGraph.of(migrated, this.#types), stored) !== stored
 
     if (!isPlainObject(migrated) || !isPlainObject(initial)) return migrated
-    return { ...(copyValue(initial, this.#types) as object), ...migrated }
+    const defaults = copyValue(initial, this.#types) as Record<string, unknown>
+    for (const name of this.#defaultFields) delete defaults[name]
+    return { ...defaults, ...migrated }
   }
 
   /** What a migration adds is copied, because it may be a shared constant. The rest may be linked to a connection's data. */

@@ -8,7 +8,7 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { Connection, ConnectionMessage } from '../api/connection.ts'
 import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
 import { applyLinks, type Link, type ObjectGraph } from '../records/object-graph.ts'
-import { lostWriteError, OwnedValue, rejectGetter } from '../records/owned-value.ts'
+import { lostWriteError, OwnedValue, rejectUnstorable } from '../records/owned-value.ts'
 import { snapshotState } from '../records/snapshot.ts'
 import type { Outlet } from './outlet.ts'
 
@@ -127,7 +127,7 @@ export class HostedConnection implements Connection {
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
     const graph = this.#data.scan()
-    rejectGetter(graph, 'connection.data')
+    rejectUnstorable(graph, 'connection.data')
     const { root, links } = graph
     const rest = links === undefined ? [] : [links]
     const stored: StoredConnection = [channel, this.socket, gateway, this.closing, root, ...rest]

@@ -1,5 +1,5 @@
 // Reads, compares and replaces what one object holds, as a flat list. Nested objects are items of that list.
-import { types as nodeTypes } from 'node:util'
+import { isDeepStrictEqual, types as nodeTypes } from 'node:util'
 import { encodeValue } from '../../calls/protocol/wire.ts'
 import { isAtom } from '../../erlang/term/atom.ts'
 import { setProperty } from '../../erlang/term/decoder.ts'
@@ -21,6 +21,8 @@ export type Kind = 'object' | 'list' | 'map' | 'set' | 'date' | 'bytes' | 'insta
 
 /** Stands for a getter's value, so that the getter is refused without being run. */
 export const GETTER: unique symbol = Symbol('getter')
+
+const NO_NAMES: readonly string[] = []
 
 /** Whether a value is an object that can change. */
 export function isMutable(value: unknown): value is object {
@@ -84,13 +86,30 @@ export function lengthBeforeHole(list: readonly unknown[]): number {
   return length
 }
 
-/** Compares with the result of {@link contentsOf}. Every turn does this for every object, so the common kinds allocate nothing. */
+/** Returns the properties that are no part of an object's contents, as after `list[name] = value`. */
+export function extraProperties(object: object, kind: Kind): readonly string[] {
+  if (kind === 'object' || kind === 'instance') return NO_NAMES
+  if (kind !== 'list' && kind !== 'bytes') return Object.keys(object)
+
+  // `Object.keys` makes a string of each index, which is too slow for every turn.
+  const { length } = object as unknown[]
+  const hasNone =
+    kind === 'list' ? Object.values(object).length <= length : isDeepStrictEqual(object, (object as Buffer).subarray())
+  return hasNone ? NO_NAMES : Object.keys(object).slice(length)
+}
+
+/**
+ * Compares with the result of {@link contentsOf}, which never matches an object with {@link extraProperties}. Every turn
+ * does this for every object.
+ */
 export function hasContents(
   object: object,
   kind: Kind,
   contents: readonly unknown[],
   types: TypeRegistry | undefined,
 ): boolean {
+  if (extraProperties(object, kind).length > 0) return false
+
   let i = 0
   switch (kind) {
     case 'object':

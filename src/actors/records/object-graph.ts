@@ -5,7 +5,16 @@ import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import { setProperty } from '../../erlang/term/decoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import { contentsOf, GETTER, hasContents, isMutable, type Kind, kindOf, setContents } from './object-contents.ts'
+import {
+  contentsOf,
+  extraProperties,
+  GETTER,
+  hasContents,
+  isMutable,
+  type Kind,
+  kindOf,
+  setContents,
+} from './object-contents.ts'
 
 /** A property's name or, in a list, a `Map` or a `Set`, a position in its contents. */
 export type Step = string | number
@@ -22,6 +31,12 @@ export interface Part {
   readonly step: Step
 }
 
+/** A property that would not be the same after a restart. */
+export interface Unstorable {
+  readonly path: string
+  readonly reason: 'getter' | 'extra'
+}
+
 /** The objects of a value at one moment. A graph never changes. */
 export class ObjectGraph {
   readonly root: unknown
@@ -29,14 +44,14 @@ export class ObjectGraph {
   readonly parts: readonly Part[]
   /** Undefined if no object is in two places. */
   readonly links: readonly Link[] | undefined
-  /** The path of the first getter, if there is one. */
-  readonly getter: string | undefined
+  /** The first such property, if there is one. */
+  readonly unstorable: Unstorable | undefined
 
-  constructor(root: unknown, parts: readonly Part[], links: readonly Link[] | undefined, getter: string | undefined) {
+  constructor(root: unknown, parts: readonly Part[], links: readonly Link[] | undefined, unstorable?: Unstorable) {
     this.root = root
     this.parts = parts
     this.links = links
-    this.getter = getter
+    this.unstorable = unstorable
   }
 
   /**
@@ -53,18 +68,26 @@ export class ObjectGraph {
     for (const part of earlier) known.set(part.object, part)
     const found = new Map<object, Part>()
     let links: Link[] | undefined
-    let getter: string | undefined
+    let unstorable: Unstorable | undefined
 
     const visit = (object: unknown, parent: Part | undefined, step: Step): void => {
-      if (object === GETTER) getter ??= `${describePath(parent as Part)}.${step}`
+      if (object === GETTER) unstorable ??= { path: `${describePath(parent as Part)}.${step}`, reason: 'getter' }
       if (!isMutable(object) || skipped?.has(object)) return
       const first = found.get(object)
       if (first === undefined) {
         const before = known.get(object)
         const kind = before?.kind ?? kindOf(object)
-        const contents =
-          before === undefined || hasChanged(before, types) ? contentsOf(object, kind, types) : before.contents
-        found.set(object, { object, kind, contents, parent, step })
+        const isSame = before !== undefined && !hasChanged(before, types)
+        const part = {
+          object,
+          kind,
+          contents: isSame ? before.contents : contentsOf(object, kind, types),
+          parent,
+          step,
+        }
+        found.set(object, part)
+        const extra = isSame ? undefined : extraProperties(object, kind)[0]
+        if (extra !== undefined) unstorable ??= { path: `${describePath(part)}.${extra}`, reason: 'extra' }
       } else if (!Object.isFrozen(object)) {
         // A frozen constant is not linked, because its copies can be edited after a restart.
         links ??= []
@@ -79,7 +102,7 @@ export class ObjectGraph {
         for (let i = 1; i < contents.length; i += 2) visit(contents[i], part, contents[i - 1] as Step)
       else for (let i = 0; i < contents.length; i++) visit(contents[i], part, i)
     }
-    return new ObjectGraph(root, [...found.values()], links, getter)
+    return new ObjectGraph(root, [...found.values()], links, unstorable)
   }
 
   /** Returns the graph that `root` has now, which is this one if nothing has changed. */
@@ -91,11 +114,13 @@ export class ObjectGraph {
       const part = this.parts[i] as Part
       if (!hasChanged(part, types)) continue
       const contents = contentsOf(part.object, part.kind, types)
-      if (!hasSameShape(part, contents)) return ObjectGraph.of(root, types, undefined, this.parts)
+      if (!hasSameShape(part, contents) || extraProperties(part.object, part.kind).length > 0) {
+        return ObjectGraph.of(root, types, undefined, this.parts)
+      }
       parts ??= this.parts.slice()
       parts[i] = { ...part, contents }
     }
-    return parts === undefined ? this : new ObjectGraph(root, parts, this.links, this.getter)
+    return parts === undefined ? this : new ObjectGraph(root, parts, this.links, this.unstorable)
   }
 
   /**
@@ -117,6 +142,7 @@ export class ObjectGraph {
       const { object, kind, contents } = part
       if (kind === 'instance' || !(changed.has(part) || contents.some((it) => substitutes.has(it)))) continue
       setContents(object, kind, contents.map(substitute))
+      for (const name of extraProperties(object, kind)) delete (object as Record<string, unknown>)[name]
     }
     return substitute(this.root)
   }

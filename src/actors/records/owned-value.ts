@@ -2,12 +2,19 @@ import { TsunagiError } from '../../base/errors.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import { contentsOf, isMutable, kindOf, lengthBeforeHole, setContents } from './object-contents.ts'
+import { contentsOf, extraProperties, isMutable, kindOf, lengthBeforeHole, setContents } from './object-contents.ts'
 import { describePath, hasChanged, ObjectGraph, type Part } from './object-graph.ts'
 
 /** Bounds the objects that stay watched from a rollback, or from earlier assignments. Outer and later ones take precedence. */
 const MAX_EARLIER_PARTS = 1000
 const NO_PARTS: readonly Part[] = []
+const EXPLANATIONS = {
+  getter:
+    "is a getter, which would become a constant when the actor restarts. Move it to the actor's class, or store its result",
+  extra:
+    'is a named property of an array, a Map or another built-in object, and would be lost when the actor restarts. ' +
+    'Use a plain object or map.set(), or drop the property with a copy such as [...list]',
+}
 
 /**
  * An actor's state, or a connection's data. An assigned value is copied, because other actors may have been given the
@@ -133,7 +140,7 @@ export class OwnedValue {
     return false
   }
 
-  /** A sparse array never equals its contents, which end at its first hole. */
+  /** A sparse array, or one with extra properties, never equals its contents. */
   #isWritten(part: Part): boolean {
     return hasChanged(part, this.#types) && !hasChanged(this.#refreshed(part), this.#types)
   }
@@ -150,11 +157,9 @@ export function lostWriteError(name: string, path: string): TsunagiError {
   return new TsunagiError('ERR_ACTOR_STATE', `${problem}. ${advice}`)
 }
 
-/** Only a getter's result could be stored, so it would be a constant after a restart. @throws EncodeError */
-export function rejectGetter({ getter }: ObjectGraph, name: string): void {
-  if (getter === undefined) return
-  const problem = `${name}${getter} is a getter, which would become a constant when the actor restarts`
-  throw new EncodeError(`${problem}. Move it to the actor's class, or store its result`)
+/** Refuses what the encoder would accept, but not store as it is. @throws EncodeError */
+export function rejectUnstorable({ unstorable }: ObjectGraph, name: string): void {
+  if (unstorable !== undefined) throw new EncodeError(`${name}${unstorable.path} ${EXPLANATIONS[unstorable.reason]}`)
 }
 
 /** Like {@link copyValue}, but also replaces the foreign objects that have been put into the `own` ones. */
@@ -191,6 +196,7 @@ export function copyValue(root: unknown, types: TypeRegistry | undefined, own?: 
 
     const kind = kindOf(value)
     if (kind === 'object') return copyProperties(value, register(value, Object.create(Object.getPrototypeOf(value))))
+    if (extraProperties(value, kind).length > 0) return value
     if (kind === 'list' && lengthBeforeHole(value as unknown[]) < (value as unknown[]).length) return value
     if (kind === 'list' || kind === 'map' || kind === 'set') {
       const empty = kind === 'list' ? (value as unknown[]).slice(0, 0) : kind === 'map' ? new Map() : new Set()

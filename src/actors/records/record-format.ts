@@ -1,6 +1,6 @@
 // An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`api/task-format.ts`):
 //
-//   actor:Class:Id   [Format, Owner, Alarm, [] | [State, Links?],
+//   actor:Class:Id   [Format, Owner, Alarm, [] | [State, Links?, RemovedFields?],
 //                     [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]], AlarmFailures, StorageId,
 //                     [0, Deletions], [], [Crashes, NotBefore]].
 //                    The last five are optional. `object-graph.ts` describes the links. For its merges, 1.x stored more
@@ -16,7 +16,7 @@ import { ALARM_PREFIX, RECORD_FORMAT, RECORD_PREFIX, STORAGE_FORMAT } from '../.
 import type { Delete, Entry, Put } from '../../store/engine/engine.ts'
 import type { Version } from '../../store/engine/version.ts'
 import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
-import { LinkedState } from './snapshot.ts'
+import { AnnotatedState } from './snapshot.ts'
 
 /** How many hosts in a row were lost while the alarm was due, and when it may run again. */
 export type AlarmCrashes = readonly [crashes: number, notBefore: number]
@@ -87,12 +87,14 @@ export function recordWrite(address: string, fields: RecordFields, expected: Ver
 function parseState(stored: readonly unknown[]): EncodedTerm | undefined {
   if (stored.length === 0) return undefined
   const state = encodeValue(stored[0])
-  return stored.length === 1 ? state : new LinkedState(state, encodeValue(stored[1]))
+  if (stored.length === 1) return state
+  return new AnnotatedState(state, encodeValue(stored[1]), stored.length > 2 ? encodeValue(stored[2]) : undefined)
 }
 
 function stateFields(state: EncodedTerm | undefined): EncodedTerm[] {
   if (state === undefined) return []
-  return state instanceof LinkedState ? [state, state.links] : [state]
+  if (!(state instanceof AnnotatedState)) return [state]
+  return state.removed === undefined ? [state, state.links] : [state, state.links, state.removed]
 }
 
 /** The optional fields, up to the last one that has a value. */

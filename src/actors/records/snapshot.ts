@@ -43,34 +43,40 @@ export function snapshotState(state: unknown, previous?: EncodedTerm, types?: Ty
   return snapshot
 }
 
-/** An encoded state in which an object is in several places. */
-export class LinkedState extends EncodedTerm {
+/** An encoded state, with what its encoding cannot say. */
+export class AnnotatedState extends EncodedTerm {
   /** The encoded list of {@link Link}s. */
   readonly links: EncodedTerm
+  /** The encoded names of the initial state's fields that the actor has removed, if there are any. */
+  readonly removed: EncodedTerm | undefined
 
-  constructor({ bytes, parts }: EncodedTerm, links: EncodedTerm) {
+  constructor({ bytes, parts }: EncodedTerm, links: EncodedTerm, removed: EncodedTerm | undefined) {
     super(bytes, NO_ATOMS, NO_ATOMS, parts)
     this.links = links
+    this.removed = removed
   }
 
   override detach(): void {
     super.detach()
     this.links.detach()
+    this.removed?.detach()
   }
 }
 
-/** Like {@link snapshotState}, but also records the state's links, which can change while its encoding does not. */
-export function snapshotWithLinks(
+/** Like {@link snapshotState}, but also records the annotations, which can change while the state's encoding does not. */
+export function snapshotAnnotated(
   state: unknown,
   links: readonly Link[] | undefined,
+  removed: readonly string[],
   previous: EncodedTerm,
   types: TypeRegistry | undefined,
 ): EncodedTerm {
   const encoded = snapshotState(state, previous, types)
-  const previousLinks = previous instanceof LinkedState ? previous.links : undefined
-  const encodedLinks = links && snapshotState(links, previousLinks)
-  if (encoded === previous && encodedLinks === previousLinks) return previous
-  if (encodedLinks !== undefined) return new LinkedState(encoded, encodedLinks)
+  const before = previous instanceof AnnotatedState ? previous : undefined
+  const encodedRemoved = removed.length > 0 ? snapshotState(removed, before?.removed) : undefined
+  const encodedLinks = (links ?? encodedRemoved) && snapshotState(links ?? [], before?.links)
+  if (encoded === previous && encodedLinks === before?.links && encodedRemoved === before?.removed) return previous
+  if (encodedLinks !== undefined) return new AnnotatedState(encoded, encodedLinks, encodedRemoved)
   return encoded === previous ? new EncodedTerm(encoded.bytes, NO_ATOMS, NO_ATOMS, encoded.parts) : encoded
 }
 

@@ -6,7 +6,7 @@ interface Loan {
   readonly value: Term
   /** The value's encoding when it was lent. Unlike a deep comparison, this covers all that is stored, and nothing else. */
   readonly original: Buffer
-  /** Other code has written the key since. */
+  /** Other code has written the key since or, if handlers overlap, has read it. */
   isOutdated: boolean
 }
 
@@ -48,6 +48,19 @@ export class LentValues {
     if (loan !== undefined) loan.isOutdated = true
   }
 
+  /** Stores the edits of a key's object before the call has ended. Returns whether it has stored any. */
+  publish(key: string): boolean {
+    const loan = this.#loans.get(key)
+    try {
+      if (loan === undefined || loan.isOutdated || !this.#isEdited(loan)) return false
+      this.#store(key, loan.value)
+      return true
+    } catch {
+      // The error is not the reader's. The edit is still pending, so it fails its own call.
+      return false
+    }
+  }
+
   /** Must be called after the call itself has set a key to an object. If that is the lent object, further edits still count. */
   replaced(key: string, value: Term, encoded: Uint8Array): void {
     const isLent = this.#loans.get(key)?.value === value
@@ -85,7 +98,7 @@ export class LentValues {
 }
 
 function conflict(key: string): TsunagiError {
-  const problem = `the handler has edited the value of ${JSON.stringify(key)}, which other code has written meanwhile`
+  const problem = `the handler has edited the value of ${JSON.stringify(key)}, which other code has used meanwhile`
   return new TsunagiError('ERR_VERSION', `${problem}: get, edit and set the value without an await in between`)
 }
 

@@ -27,8 +27,8 @@ interface StateLimits {
  * before any reply that could depend on it is sent.
  *
  * A handler can edit the objects that it has read, and they are stored when it succeeds. Code outside a call, such as a
- * timer, reads copies and has to `set` them. `set` stores a copy of any other object, so a handler fails if it edits
- * that object without setting it again.
+ * timer or a shared queue, reads copies and has to `set` what it edits, or the calls that are running fail. `set` stores
+ * a copy of any other object, so a handler fails if it edits that object without setting it again.
  */
 export class ServiceState {
   readonly #draft: Draft
@@ -73,6 +73,7 @@ export class ServiceState {
   get<T extends Sendable = Term>(key: Key, ...rest: unknown[]): T | undefined {
     rejectSecondArgument(rest, 'state.get()', 'For a default value, write state.get(key) ?? fallback')
     const text = keyText('', key)
+    this.#draft.publishEdits(text, this.#reader)
     return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
   }
 
@@ -127,10 +128,12 @@ export class ServiceState {
     return call?.isRunning ? call : undefined
   }
 
-  /** Remembers an object that a call has read, so that its edits can be stored. */
+  /** Remembers an object that has been read, so that its edits can be stored or reported. */
   #lend(key: string, value: Term): Term {
-    const call = typeof value === 'object' && value !== null ? this.#reader : undefined
-    if (call !== undefined) this.#lentTo(call).add(key, value)
+    if (typeof value !== 'object' || value === null) return value
+    const call = this.#reader
+    if (call === undefined) this.#draft.strays.add(key, value, this.#terms)
+    else this.#lentTo(call).add(key, value)
     return value
   }
 
@@ -157,8 +160,10 @@ export class ServiceState {
   entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined>
   *entries<T extends Sendable = Term>(ignored?: unknown): Generator<[key: string, value: T], void, undefined> {
     rejectArgument(ignored, 'state.entries()', FILTER_ADVICE)
-    for (const [key, value] of this.#entries())
+    for (const [key, listed] of this.#entries()) {
+      const value = this.#draft.publishEdits(key, this.#reader) ? this.#draft.read(key) : listed
       yield [key, (this.#reader?.lent?.get(key) ?? this.#lend(key, value)) as T]
+    }
   }
 
   /** Iterates over all keys. */

@@ -82,7 +82,7 @@ describe('an edit of an object that a handler has read', () => {
     await service.run((state) => state.get('cart').items.push('new'))
     gate.resolve()
 
-    await expect(editor).rejects.toThrow('"cart", which other code has written meanwhile')
+    await expect(editor).rejects.toThrow('"cart", which other code has used meanwhile')
     expect([await reader, await service.items()]).toEqual([
       ['tea', 'new'],
       ['tea', 'new'],
@@ -152,4 +152,87 @@ it('an assignment to the state throws, even outside strict mode', async () => {
   const assign = new Function('state', 'state.count = 1')
   await expect(service.run(assign)).rejects.toThrow("call state.set('count', value)")
   expect(() => assign(service.shared)).toThrow(TypeError)
+})
+
+describe.each([false, true])('with longPolls: %s, code in another async context', (longPolls) => {
+  /** Runs `work` in the test's own async context, while a handler waits for it. */
+  async function whileHandlerWaits(service, work, before = (_state) => {}) {
+    const [started, done] = [deferred(), deferred()]
+    const call = service.run(async (state) => {
+      before(state)
+      started.resolve()
+      await done.promise
+    })
+    await started.promise
+    await work(service.shared)
+    done.resolve()
+    return call
+  }
+
+  it.each([
+    ['get()', (shared) => shared.get('cart').items.push('cake')],
+    ['entries()', (shared) => new Map(shared).get('cart').items.push('cake')],
+    ['the first of two reads', (shared) => [shared.get('cart'), shared.get('cart')][0].items.push('cake')],
+    ['before an await', (shared) => setImmediate(shared.get('cart')).then((cart) => cart.items.push('cake'))],
+  ])('fails the waiting call if it edits an object from %s and does not set it', async (_, edit) => {
+    await using service = await serve({ longPolls })
+    const call = whileHandlerWaits(service, edit, (state) => state.set('count', 1))
+    await expect(call).rejects.toThrow('state.set("cart", value)')
+    expect(await service.run(async (state) => [state.get('cart').items, state.has('count')])).toEqual([['tea'], false])
+  })
+
+  it('can read objects, and set the ones that it edits', async () => {
+    await using service = await serve({ longPolls })
+    await whileHandlerWaits(service, (shared) => {
+      const { cart } = Object.fromEntries(shared)
+      cart.items.push('cake')
+      shared.set('cart', cart)
+    })
+    expect(await service.items()).toEqual(['tea', 'cake'])
+  })
+
+  it("sees the waiting handler's edit", async () => {
+    await using service = await serve({ longPolls })
+    const look = (shared) => expect(new Map(shared).get('cart').items).toEqual(['tea', 'cake'])
+    await whileHandlerWaits(service, look, (state) => state.get('cart').items.push('cake'))
+  })
+})
+
+describe('a long poll', () => {
+  async function startPoll(service) {
+    const [started, woken] = [deferred(), deferred()]
+    const items = service.run(async (state) => {
+      started.resolve(state.get('cart'))
+      await woken.promise
+      return state.get('cart').items
+    })
+    await started.promise
+    return { items, wake: () => woken.resolve() }
+  }
+
+  it('sees the edit of the async handler that wakes it', async () => {
+    await using service = await serve({ longPolls: true })
+    const poll = await startPoll(service)
+    await service.run(async (state) => state.get('cart').items.push('cake') && poll.wake())
+    expect([await poll.items, await service.items()]).toEqual([
+      ['tea', 'cake'],
+      ['tea', 'cake'],
+    ])
+  })
+
+  it('cannot miss the edit of an object that was read before it, because that edit fails', async () => {
+    await using service = await serve({ longPolls: true })
+    const gate = deferred()
+    const sender = service.run(async (state) => {
+      const cart = state.get('cart')
+      await gate.promise
+      cart.items.push('cake')
+      poll.wake()
+    })
+    const poll = await startPoll(service)
+    gate.resolve()
+
+    await expect(sender).rejects.toThrow('without an await in between')
+    expect([await poll.items, await service.items()]).toEqual([['tea'], ['tea']])
+  })
 })

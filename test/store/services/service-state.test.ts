@@ -17,7 +17,6 @@ function stateOver(values: Record<string, Term> = {}, full?: string) {
 it.each<[string, (state: ServiceState) => unknown]>([
   ['get()', (state) => state.get('map')],
   ['entries()', (state) => [...state.entries()][0]?.[1]],
-  ["a call's view", (state) => state.viewFor(new Transaction()).get('map')],
 ])('editing an uncommitted Map from %s does not change the state', (_, read) => {
   const { draft, state } = stateOver()
   const original = new Map([[1, 1]])
@@ -27,6 +26,16 @@ it.each<[string, (state: ServiceState) => unknown]>([
   copy.set(3, 3)
   const written = decode(encode(draft.take().get('map')))
   expect([state.get('map'), written]).toEqual([new Map([[1, 1]]), new Map([[1, 1]])])
+})
+
+it("a running call's edit is readable like its set(), but is not written, and is rolled back", () => {
+  const { draft, state } = stateOver()
+  const call = new Transaction()
+  state.set('ids', [1])
+  state.viewFor(call).get<number[]>('ids')?.push(2)
+  expect([state.get('ids'), decode(encode(draft.take().get('ids')))]).toEqual([[1, 2], [1]])
+  draft.rollBack(call)
+  expect(state.get('ids')).toEqual([1])
 })
 
 it('iteration omits deleted and internal keys, and deleting a missing key is no change', () => {
