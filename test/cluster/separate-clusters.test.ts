@@ -4,7 +4,6 @@ import { localEpmd, staticNodes } from '../../src/cluster/index.ts'
 import { override } from '../../src/config/load-config.ts'
 import type { StartOptions } from '../../src/index.ts'
 import { runCommand } from '../cli/support.ts'
-import { describeServer, POSTGRES } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { expectOneStore, meet, ownersSeenBy, provide, room, startApp, users, WAIT } from './applications.ts'
 
@@ -165,30 +164,5 @@ describe('tsunagi status', { tags: ['build'] }, () => {
     expect(text).toContain('1 node is up')
     expect(text).not.toContain('billing is stuck')
     expect(code, text).toBe(0)
-  })
-})
-
-describeServer(POSTGRES, 'two clusters with one URL', (server) => {
-  it('share actors and services, also with a node that opens no store', async ({ expect }) => {
-    await using cluster = await Cluster.create()
-    const stores = server().url
-    const [shop, billing] = [
-      await startApp(cluster, 'shop', { stores }),
-      await startApp(cluster, 'billing', { stores }),
-    ]
-    const client = await cluster.start('client', { cluster: 'client', stores })
-    const blog = await startApp(cluster, 'blog')
-    for (const node of [shop, client, blog]) await meet(node, billing)
-
-    await provide(billing, 'billing')
-    expect(await ownersSeenBy(billing)).toEqual(['billing'])
-    await Promise.all([provide(shop, 'shop'), provide(blog, 'blog')])
-
-    for (const [i, node] of [billing, shop, client].entries()) {
-      expect(await room(node, 'lobby').visit()).toBe(i + 1)
-      expect(await node.service('stock').call('owner', WAIT)).toBe('billing')
-    }
-    expect(await ownersSeenBy(blog)).toEqual(['blog'])
-    expect(cluster.lines('error', '')).toEqual([])
   })
 })

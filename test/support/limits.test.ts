@@ -79,7 +79,10 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   ],
   // Only the application itself can reach these limits; peers hit their own limits first.
   'Pending writes per process': 'own',
-  'Pending updates per node': 'own',
+  'Pending updates, service calls and computations': [
+    'store/values/bursts',
+    'a burst of %s calls is cut off before it fills the heap',
+  ],
   Job: ['adapters/bullmq/nodes', 'reject conflicting options and oversized data'],
   'Flow, added atomically': [
     'adapters/bullmq/redis-parity',
@@ -89,7 +92,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Log row': ['adapters/bullmq/queues/changing', 'rejects a log row that is too long'],
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
-  'Concurrent computations': 'many',
+  'Concurrent computations in the cluster': 'many',
   'Follower lag': ['engines/embedded/replication/raft/following', 'trims its log even if its disk has failed'],
   'Remembered clients': ['engines/embedded/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
   'Remembered loader changes': [
@@ -126,6 +129,12 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'observe/http/security',
     'can be wrong ten times a minute per address, and each time is logged',
   ],
+  "Searching or sorting a store's keys": [
+    'observe/search-limits',
+    'when its time for a store is up, but finds an exact name',
+  ],
+  "Searching a node's topics": ['observe/search-limits', 'beyond 100,000 topics'],
+  "Searching a node's processes": ['observe/search-limits', 'beyond 20,000 processes'],
   'Peers with separate metrics': [
     'observe/http/metrics',
     'cover at most two hundred peers, and the rest are aggregated',

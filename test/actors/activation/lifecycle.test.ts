@@ -69,7 +69,7 @@ describe('background work of a stopping actor', () => {
 
     expect(await started.promise).toMatchObject({ wasAborted: false, signal: { aborted: true } })
     expect(logged).toEqual([
-      'leave() cut work short: the background work of pay() was aborted, because its node closed (Order:a); aborted code did not stop in time (Order:a)',
+      'leave() cut work short: the background work of pay() was aborted, because its time was up (Order:a); aborted code did not stop in time (Order:a)',
     ])
   })
 

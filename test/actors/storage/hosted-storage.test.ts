@@ -33,7 +33,7 @@ function hostedStorage(keys = '') {
   const activation = {
     address: 'Room:a',
     isStopped: false,
-    turn: { name: 'send', addEffect } as unknown as Turn | undefined,
+    turn: { name: 'send', addEffect, rejectIfReadOnly: () => {} } as unknown as Turn | undefined,
     abort: () => (activation.isStopped = true),
   }
   const storage = new HostedStorage(

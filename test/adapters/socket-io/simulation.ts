@@ -22,7 +22,7 @@ export class SimulatedServer extends EventEmitter {
     this.name = name
     this.#network = network
     const node = {
-      serviceHost: {},
+      serviceHost: { shutdown: { during: () => () => {} } },
       logger: this.log,
       discovered: async () => {},
       pubsub: () => this,

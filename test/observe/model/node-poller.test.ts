@@ -14,7 +14,11 @@ function setUp() {
   const call = vi.fn(async (_to: unknown, _request: Term) => reportOf('b@h'))
   const serviceHost = { clock, isConnected: vi.fn(() => true), logger: { error: vi.fn() } }
   const onReport = vi.fn()
-  const poller = new NodePoller({ call, serviceHost } as never, () => 0, { onReport, onPeerChange() {} })
+  const poller = new NodePoller({ call, serviceHost } as never, () => 0, {
+    filter: (report) => report,
+    onReport,
+    onPeerChange() {},
+  })
   const known = new KnownNode('b@h', false, 0)
   known.setState('connected', 0)
   const poll = () => poller.poll(known, { parts: [], watched: false, beamInterval: 5000 })

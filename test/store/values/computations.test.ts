@@ -26,6 +26,7 @@ function setUp() {
     counts: { computed: 0, failed: 0 },
     options: { computeTimeout: 1000, stale: 0, terms: {}, engine: { capabilities: { ttl: true } } },
     table: { read },
+    gate: { holdsWrites: false },
     engine: { read, lease },
     closedError: () => new Error('closed'),
     onChange,

@@ -20,7 +20,7 @@ const REJECTED = /^(NOPERM|ERR unknown command|ERR .*(not (allowed|available|sup
  * The number of replicas only rises while a connection lasts, because a primary cannot tell a dead replica from one that
  * is about to replace it. If too few confirm, the pool reconnects, and the next connection counts them again.
  */
-export class Replicas {
+export class RedisReplicas {
   readonly #client: Client
   readonly #context: ConnectContext
   readonly #wait: () => Promise<void>
