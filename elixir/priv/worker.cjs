@@ -638,7 +638,7 @@ function rejectPositionalTtl(options) {
 }
 function rejectUnknownOptions(options, known, path = "") {
 	if (options === void 0) return;
-	if (typeof options !== "object" || options === null || options instanceof Date) {
+	if (!isOptionsObject(options, known)) {
 		if (known.includes("ttl")) rejectPositionalTtl(options);
 		const option = path.slice(0, -1) || "options";
 		throw new OptionError(option, void 0, "", `${option}: expected an object such as { ${known.join(", ")} }, got ${describeArgument(options)}`);
@@ -648,6 +648,15 @@ function rejectUnknownOptions(options, known, path = "") {
 		const message = `${path}${name}: there is no such option (${hintFor(name, known, path)})`;
 		throw new OptionError(`${path}${name}`, void 0, "", message);
 	}
+}
+function isOptionsObject(given, known) {
+	if (typeof given !== "object" || given === null) return false;
+	const prototype = Object.getPrototypeOf(given);
+	if (prototype === Object.prototype || prototype === null || Object.getPrototypeOf(prototype) === null) return true;
+	return isOrdinaryObject(given) && (Object.keys(given).length > 0 || known.some((name) => name in given));
+}
+function isOrdinaryObject(value) {
+	return Object.prototype.toString.call(value) === "[object Object]";
 }
 function describeArgument(given) {
 	if (given === null) return "null";
@@ -2598,26 +2607,46 @@ function setProperty(result, name, value) {
 		configurable: true
 	});
 }
+// src/erlang/term/shared-parts.ts
+var MAX_UNSHARED_PARTS = 1e5;
+var SharedParts = class {
+	#parts = 0;
+	#results;
+	visit(part) {
+		if (++this.#parts === MAX_UNSHARED_PARTS) this.#results = new Map();
+		return typeof part === "object" ? this.#results?.get(part) : void 0;
+	}
+	converted(part, result) {
+		if (this.#results !== void 0 && !part.toJSON?.length) this.#results.set(part, result);
+		return result;
+	}
+};
 // src/erlang/term/json-values.ts
 function jsonTerm(value) {
-	return convert(value, "", "", void 0);
+	return convert(value, "", "", startPath(false));
 }
 function jsonTermWithCollections(value) {
-	return convert(value, "", "", {
-		value: {},
-		step: "",
-		parent: void 0,
-		keepsCollections: true
-	});
+	return convert(value, "", "", startPath(true));
 }
 function toOutgoingTerm(value, options) {
 	return options.values === "json" ? jsonTerm(value) : value;
 }
+function startPath(keepsCollections) {
+	return {
+		value: {},
+		step: "",
+		parent: void 0,
+		keepsCollections,
+		shared: new SharedParts()
+	};
+}
 function convert(given, key, step, parent) {
+	const known = parent.shared.visit(given);
+	if (known !== void 0) return known;
 	const value = hasToJSON(given) && !isBytes(given) && !isTermObject(given) ? given.toJSON(key) : given;
 	switch (typeof value) {
 		case "number": return Number.isFinite(value) ? value + 0 : null;
-		case "object": return value === null ? null : convertObject(value, step, parent);
+		case "object": return value === null ? null : parent.shared.converted(given, convertObject(value, step, parent));
 		case "function":
 		case "symbol": return;
 		default: return value;
@@ -2633,7 +2662,8 @@ function convertObject(value, step, parent) {
 		value,
 		step,
 		parent,
-		keepsCollections: parent?.keepsCollections ?? false
+		keepsCollections: parent.keepsCollections,
+		shared: parent.shared
 	};
 	for (let node = parent; node !== void 0; node = node.parent) if (node.value === value) throw new EncodeError("an object that contains itself has no Erlang form", formatPath(current));
 	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current));
