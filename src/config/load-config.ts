@@ -89,8 +89,7 @@ export async function resolveSettings(
   const optfile = given === undefined ? undefined : resolve(cwd, string(given, 'sslDistOptfile'))
   // Name checks alone are incomplete, so the node validates them together with the option file.
   const { tls, ...others }: StartOptions = fromFile
-  const addsChecks =
-    optfile !== undefined && Object.keys(tls ?? {}).every((key) => key === 'requireName' || key === 'allowedNames')
+  const addsChecks = optfile !== undefined && hasOnlyNameChecks(tls ?? {})
   if (file !== undefined) withSource(file, () => checkStartOptions(addsChecks ? others : fromFile))
   const secured = optfile === undefined ? undefined : await loadOptfileTls(optfile)
 
@@ -125,6 +124,33 @@ export function override(options: StartOptions, given: StartOptions, env = proce
   if (env.TSUNAGI_PEERS) delete cluster.peers
   if (env.TSUNAGI_APART) delete cluster.apart
   return { ...merged, cluster }
+}
+
+/**
+ * Overrides `options` with those that a program passes to `startNode`. A partial setting keeps the other fields, so that
+ * `dashboard: { port }` does not remove the operator's token, and `listen: { port }` does not change the interface.
+ */
+export function overrideInCode(options: StartOptions, given: StartOptions): StartOptions {
+  const merged = { ...override(options, given) }
+  if (isObject(options.dashboard) && isObject(given.dashboard)) {
+    merged.dashboard = { ...options.dashboard, ...withoutUndefined(given.dashboard) }
+  }
+  if (isObject(options.listen) && isObject(given.listen)) {
+    merged.listen = { ...options.listen, ...withoutUndefined(given.listen) }
+  }
+  if (options.tls !== undefined && isObject(given.tls) && hasOnlyNameChecks(given.tls)) {
+    merged.tls = withNameChecks(options.tls, given.tls)
+  }
+  return merged
+}
+
+/** Other values are left for the node to reject. */
+function isObject<T>(value: T): value is T & object {
+  return typeof value === 'object' && value !== null && !Array.isArray(value)
+}
+
+function hasOnlyNameChecks(tls: TlsSource): boolean {
+  return Object.keys(tls).every((key) => key === 'requireName' || key === 'allowedNames')
 }
 
 /** An option file cannot express these checks, so it must not turn them off. */

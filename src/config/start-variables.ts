@@ -20,8 +20,8 @@ export async function withVariables(given: StartOptions): Promise<StartOptions> 
 
   plainObject(given, 'options', 'an object of node options')
   // The readers of files are slow to load, and most programs set none of these variables.
-  const { resolveSettings } = await import('./load-config.ts')
-  const { options, sourceOf } = await resolveSettings({}, withoutUndefined(given), [])
+  const { overrideInCode, resolveSettings } = await import('./load-config.ts')
+  const { options, sourceOf } = await resolveSettings({}, {}, [])
   const { cookie: _, ...others } = options
-  return sourceOf('cookie') === 'TSUNAGI_COOKIE' ? others : options
+  return overrideInCode(sourceOf('cookie') === 'TSUNAGI_COOKIE' ? others : options, withoutUndefined(given))
 }

@@ -52,17 +52,37 @@ it('reads the file in TSUNAGI_CONFIG, which the other variables override', async
   expect((await fetch(`${node.dashboard?.url}api/overview`, { headers })).status).toBe(200)
 })
 
-it('uses the certificates in TSUNAGI_SSL_DIST_OPTFILE', async () => {
-  using authority = new Authority()
-  const { cert, key } = authority.issue()
-  const files = `[{certfile, "${write('a.crt', cert)}"}, {keyfile, "${write('a.key', key)}"},
-    {cacertfile, "${authority.at('ca.crt')}"}, {verify, verify_peer}]`
-  setVariables({ TSUNAGI_SSL_DIST_OPTFILE: write('dist.conf', `[{server, ${files}}, {client, ${files}}].`) })
+it.each([{ port: 0 }, { port: 0, token: undefined }])(
+  "keeps the file's token with dashboard: %o",
+  async (dashboard) => {
+    setVariables({ TSUNAGI_CONFIG: write('app.json', '{ "dashboard": { "token": "the-token-in-the-file" } }') })
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('a', { dashboard })
+    expect((await fetch(`${node.dashboard?.url}api/overview`)).status).toBe(401)
+  },
+)
+
+it('keeps the host of TSUNAGI_LISTEN if the code sets only a port', async () => {
+  setVariables({ TSUNAGI_LISTEN: '127.0.0.2' })
   await using cluster = await Cluster.create()
-  const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-  await a.connect(b.name)
-  expect(a.links()).toMatchObject([{ tls: { verified: true } }])
+  const node = await cluster.start('a', { name: 'a@127.0.0.1', listen: { port: 0 } })
+  expect(node.listening?.host).toBe('127.0.0.2')
 })
+
+it.each([{}, { tls: { requireName: false } }])(
+  'uses the certificates in TSUNAGI_SSL_DIST_OPTFILE with %o',
+  async (options) => {
+    using authority = new Authority()
+    const { cert, key } = authority.issue()
+    const files = `[{certfile, "${write('a.crt', cert)}"}, {keyfile, "${write('a.key', key)}"},
+    {cacertfile, "${authority.at('ca.crt')}"}, {verify, verify_peer}]`
+    setVariables({ TSUNAGI_SSL_DIST_OPTFILE: write('dist.conf', `[{server, ${files}}, {client, ${files}}].`) })
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a', options), await cluster.start('b')]
+    await a.connect(b.name)
+    expect(a.links()).toMatchObject([{ tls: { verified: true } }])
+  },
+)
 
 it('protects every standalone dashboard with TSUNAGI_DASHBOARD_TOKEN', async () => {
   setVariables({ TSUNAGI_DASHBOARD_TOKEN: 'a-token-of-the-operator' })
