@@ -1,7 +1,7 @@
 /**
  * `node bench/calls/encryption.mjs [--rounds 3] [--ms 1000] [--only tsunagi,json]`: the CPU time on both kinds of link,
- * for Tsunagi and its alternatives. Tsunagi's plain link is the one that it uses within a machine, and its encrypted link
- * is the one that it uses between machines. The others get TLS with a certificate, and their default cipher.
+ * for Tsunagi and its alternatives. Tsunagi's plain link is the one that it uses on loopback, and its encrypted link
+ * is the one that it uses on other addresses. The others get TLS with a certificate, and their default cipher.
  */
 import { parseArgs } from 'node:util'
 import { asText, table } from '../harness/report.mjs'

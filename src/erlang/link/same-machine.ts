@@ -1,22 +1,24 @@
-// Lets two Tsunagi nodes skip TLS when one TCP connection joins them inside one network namespace, so that its bytes
-// never leave the kernel. A loopback address does not prove that, because a tunnel or a sidecar also has one. Each node
+// Lets two Tsunagi nodes skip TLS when one TCP connection joins their loopback addresses, so that its bytes never leave
+// the kernel. The addresses alone do not prove that, because a tunnel or a sidecar also has one. Each node
 // therefore describes the connection as its own kernel reports it, and the cookie's proofs cover that description. A
 // relay holds two connections, which cannot have the same addresses and ports in the same namespace at the same time.
 //
-// See "The same-machine shortcut" in docs/internals/handshake.md, which also says how to remove it.
+// See "The same-machine shortcut" in docs/internals/handshake.md.
 import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
+import { isLoopbackHost } from '../../base/node-name.ts'
 import type { Carrier } from './carrier.ts'
 import { LOCAL_NONCE_BYTES, type SameMachine } from './handshake-messages.ts'
 import type { HandshakeConfig } from './handshake-state.ts'
-import { isOnThisMachine } from './plaintext.ts'
 
 /** Describes a connection that may qualify for the shortcut. Returns undefined if it must be encrypted. */
 export function describeSameMachine(carrier: Carrier, role: HandshakeConfig['role']): SameMachine | undefined {
   const own = [carrier.localAddress, carrier.localPort]
   const peer = [carrier.remoteAddress, carrier.remotePort]
   const ends = role === 'dialler' ? [...own, ...peer] : [...peer, ...own]
-  if (!isOnThisMachine(carrier) || ends.includes(undefined)) return undefined
+  // Other addresses can repeat within a namespace: two interfaces may have the same link-local address.
+  const isLoopback = [carrier.localAddress, carrier.remoteAddress].every((it) => isLoopbackHost(it ?? ''))
+  if (!isLoopback || ends.includes(undefined)) return undefined
 
   const namespace = networkNamespace()
   if (namespace === undefined) return undefined

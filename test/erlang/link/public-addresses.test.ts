@@ -32,7 +32,7 @@ function start(within: readonly string[], source: string, env = {}): OsProcess {
 }
 
 const body = (): void => {
-  it('Tsunagi nodes and the CLI encrypt with no options, and a node on its own address skips TLS', async () => {
+  it('Tsunagi nodes and the CLI encrypt with no options, even on one machine', async () => {
     using networks = openPublicNetwork()
     await using server = start(networks.inside('right'), program(`server@${RIGHT}`))
     await server.waitForOutput(/^outcome/)
@@ -40,7 +40,7 @@ const body = (): void => {
     await using remote = start(networks.inside('left'), program(`remote@${LEFT}`, `server@${RIGHT}:9100`))
     expect(await remote.waitForOutput(/^outcome/)).toBe('outcome TLSv1.3')
     await using local = start(networks.inside('right'), program(`local@${RIGHT}`, `server@${RIGHT}:9100`))
-    expect(await local.waitForOutput(/^outcome/)).toBe('outcome plain')
+    expect(await local.waitForOutput(/^outcome/)).toBe('outcome TLSv1.3')
 
     const options = { within: networks.inside('left'), env: { TSUNAGI_COOKIE: COOKIE } }
     await using doctor = startCommand(['doctor', `server@${RIGHT}:9100`, '--timeout', '20000'], options)
@@ -64,6 +64,10 @@ const body = (): void => {
     const args = ['doctor', `beam@${RIGHT}:9100`, '--timeout', '20000', '--plaintext', 'always']
     await using doctor = startCommand(args, { within: networks.inside('left'), env: { TSUNAGI_COOKIE: COOKIE } })
     await doctor.waitForOutput(/, not encrypted/)
+    await doctor.waitForOutput(/Anyone on the network/)
+
+    await using beside = startCommand(args, { within: networks.inside('right'), env: { TSUNAGI_COOKIE: COOKIE } })
+    expect(await beside.waitForOutput(/the link (is|does) not/)).toContain('does not leave this machine')
   })
 }
 

@@ -24,6 +24,18 @@ describe.runIf(process.platform === 'linux')('nodes on one machine', () => {
     expect(cluster.lines('warn', 'encrypt')).toEqual([])
   })
 
+  it.each([
+    ['127.0.0.1', '127.0.0.2', true],
+    ['::1', '::1', true],
+    ['fe80::1', 'fe80::1', false],
+    ['10.9.0.1', '10.9.0.1', false],
+    ['10.9.0.1', '127.0.0.1', false],
+    ['127.0.0.1', '10.9.0.1', false],
+  ])('offer to skip TLS from %s to %s: %s', (localAddress, remoteAddress, expected) => {
+    const ends = { localAddress, remoteAddress, localPort: 40_000, remotePort: 4370 }
+    expect(describeSameMachine(ends as Carrier, 'dialler') !== undefined).toBe(expected)
+  })
+
   it('still check the cookie', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a', { cookie: 'another' }), await cluster.start('b')]
