@@ -11,7 +11,7 @@ import { internalsOf } from '../node/internals.ts'
 import { ClusterModel, OddPairDetector } from './model/cluster-model.ts'
 import type { KnownNode } from './model/known-node.ts'
 import { NodePoller } from './model/node-poller.ts'
-import { isOpenList, redactReport, redactRoles, tokenNeededError } from './model/redaction.ts'
+import { redactActionResult, redactPage, redactReport, tokenNeededError } from './model/redaction.ts'
 import { RequestRouter } from './model/request-router.ts'
 import { createNameFormatter } from './problems/finding.ts'
 import { hasUnhealthyStore } from './problems/store-problems.ts'
@@ -20,7 +20,16 @@ import { runGuarded } from './report/guard.ts'
 import { UNRESPONSIVE_AFTER_MS } from './report/meters.ts'
 import type { ObservedNode } from './report/observed-node.ts'
 import { getReporter, type Reporter } from './report/reporter.ts'
-import type { Action, ActionResult, Observatory, PageOf, PageQuery, TailMessage, Update } from './schema/observatory.ts'
+import type {
+  Action,
+  ActionResult,
+  Observatory,
+  Page,
+  PageOf,
+  PageQuery,
+  TailMessage,
+  Update,
+} from './schema/observatory.ts'
 import { PROBLEM_DEFINITIONS } from './schema/problem-kinds.ts'
 import type { Report, Sample } from './schema/report.ts'
 import type { Part } from './schema/requests.ts'
@@ -146,7 +155,7 @@ class ClusterObservatory implements Observatory {
     this.#requests = new RequestRouter(this.#model, this.#reporter)
 
     this.#poller = new NodePoller(node, () => this.#now, {
-      filter: (report) => this.#filter(report),
+      isRedacted,
       onReport: (known, report) => this.#recordHistory(known, report),
       onPeerChange: (known, peer, isUp) => this.#recordPeerChange(known, peer, isUp),
     })
@@ -194,18 +203,15 @@ class ClusterObservatory implements Observatory {
   }
 
   page<Q extends PageQuery>(query: Q): Promise<PageOf<Q>> {
-    if (this.#isRedacted && query.list === 'roles') {
-      return redactRoles(query.store, (safe) => this.#requests.page(safe, this.#poller.options)) as Promise<PageOf<Q>>
-    }
-    if (this.#isRedacted && !isOpenList(query.list)) return Promise.reject(tokenNeededError())
-    return this.#requests.page(query, this.#poller.options)
+    const getPage = (given: PageQuery): Promise<Page<unknown>> => this.#requests.page(given, this.#poller.options)
+    return (this.#isRedacted ? redactPage(query, getPage) : getPage(query)) as Promise<PageOf<Q>>
   }
 
   async act(action: Action, by = 'dashboard'): Promise<ActionResult> {
     if (!this.actions) throw new TsunagiError('ERR_UNSUPPORTED', 'actions are disabled; see the `actions` option')
     const result = await this.#requests.act(action, by, this.#poller.options)
     this.#pollSoon()
-    return result
+    return this.#isRedacted ? redactActionResult(result) : result
   }
 
   tail(pubsub: string, topic: string, listener: (message: TailMessage) => void): () => void {
@@ -303,14 +309,11 @@ class ClusterObservatory implements Observatory {
   #reportSelf(parts: readonly Part[]): void {
     const { self } = this.#model
     const question = { parts, ...self.reports.lastEvent, watched: this.#pollMode === 'watched' }
-    const report = this.#filter(this.#reporter.report(question))
+    const whole = this.#reporter.report(question)
+    const report = this.#isRedacted ? redactReport(whole) : whole
     self.applyReport(report, this.#now)
     this.#recordHistory(self, report)
     this.#model.update(this.#now)
-  }
-
-  #filter(report: Report): Report {
-    return this.#isRedacted ? redactReport(report) : report
   }
 
   /** Adds the events and samples of a report to the timeline and the charts. */

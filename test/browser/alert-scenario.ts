@@ -7,7 +7,7 @@ import { Home, launch, outcome } from '../cli/support.ts'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
-import { Viewer } from './viewer.ts'
+import { TOKEN, Viewer, WIDE } from './viewer.ts'
 
 const fixture = fileURLToPath(new URL('fixtures/faulty-node.mjs', import.meta.url))
 
@@ -50,7 +50,7 @@ export class AlertScenario implements AsyncDisposable {
   async start(name: string, { trouble = '', flags = [], ...options }: ScenarioNodeOptions = {}): Promise<OsProcess> {
     await this.stop(name, 'SIGKILL')
     const isFirst = this.#processes.size === 0
-    const dashboard = isFirst ? { dashboard: { port: this.#page, actions: true } } : {}
+    const dashboard = isFirst ? { dashboard: { port: this.#page, actions: true, token: TOKEN } } : {}
     const all = { name, epmd: { port: this.epmd }, ...dashboard, ...options }
     const node = startNodeProcess([...flags, fixture, JSON.stringify(all), trouble], { within: this.#within(name) })
     this.#processes.set(name, node)
@@ -67,7 +67,7 @@ export class AlertScenario implements AsyncDisposable {
   }
 
   async openInBrowser(browser: Browser): Promise<Viewer> {
-    this.#viewer ??= await Viewer.open(browser, `http://127.0.0.1:${this.#page}/`)
+    this.#viewer ??= await Viewer.open(browser, `http://127.0.0.1:${this.#page}/`, WIDE, TOKEN)
     await this.#viewer.goTo('')
     return this.#viewer
   }
@@ -75,7 +75,8 @@ export class AlertScenario implements AsyncDisposable {
   /** Subscribes to the dashboard's event stream without a browser. */
   async watch(): Promise<void> {
     const url = `http://127.0.0.1:${this.#page}/api/events?sections=overview,nodes,processes,store`
-    const { body } = await fetch(url, { signal: this.#closing.signal })
+    const headers = { authorization: `Bearer ${TOKEN}` }
+    const { body } = await fetch(url, { headers, signal: this.#closing.signal })
     if (body === null) throw new Error('the dashboard sends nothing')
     void this.#read(body).catch(() => {})
   }

@@ -11,7 +11,7 @@ import { fileURLToPath } from 'node:url'
 import { hostRelease } from '../support/releases.ts'
 import { hasTool } from '../support/tools.ts'
 import { DashboardCluster } from './dashboard-cluster.ts'
-import { launchBrowser, PANELS, PHONE, WIDE } from './viewer.ts'
+import { launchBrowser, PANELS, PHONE, TOKEN, WIDE } from './viewer.ts'
 
 const [, , folder] = process.argv
 /** Gives the charts time to fill. */
@@ -31,6 +31,7 @@ async function pause(milliseconds: number): Promise<void> {
 
 async function take(file: string, screen: keyof typeof SCREENS, hash = ''): Promise<void> {
   const page = await browser.newPage({ ...SCREENS[screen], deviceScaleFactor: 2, reducedMotion: 'reduce' })
+  await page.setExtraHTTPHeaders({ authorization: `Bearer ${TOKEN}` })
   await page.goto(`${stage.url('aki')}#/${hash}`)
   await pause(ANIMATION_SETTLE_MS)
   await page.screenshot({ path: file })
@@ -45,7 +46,7 @@ const release = hostRelease()
 if (release?.elixir === undefined) throw new Error('there is no Elixir on this machine: run scripts/otp-setup.sh')
 await using stage = await DashboardCluster.open({
   members: ['aki', 'haru', 'natsu', 'fuyu'],
-  dashboards: { aki: {} },
+  dashboards: { aki: { token: TOKEN } },
   texts: [],
   visible: ['fuyu'],
   loads: [

@@ -14,6 +14,7 @@ import type { LinkInfo, LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
 import type { EngineStatus } from '../../store/engine/engine.ts'
 import type { StoreStats } from '../../store/values/store-core.ts'
+import { redactTarget } from '../model/redaction.ts'
 import { measureQuorum } from '../problems/quorum-margin.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Observatory } from '../schema/observatory.ts'
@@ -118,8 +119,11 @@ export class Metrics {
       .slice(0, MAX_CERTIFICATES)
       .flatMap(({ node: of, tls }) => (tls?.peer === undefined ? [] : [{ ...tls.peer, of }]))
 
+    const overview = observatory.section('overview')
+    const responses = responseTimes.report()
+
     return {
-      overview: observatory.section('overview'),
+      overview,
       ready: node.isReady({ nodes: readyNodes }),
       nodes: { visible: node.nodes('visible').length, hidden: node.nodes('hidden').length },
       peers: node.peers(),
@@ -135,7 +139,7 @@ export class Metrics {
         .map(({ name, capabilities, stats, status }) => ({ name, capabilities, ...status, ...stats })),
       actors: node.actors(),
       methods: calls.stats.report().filter(wasCalled),
-      responses: responseTimes.report(),
+      responses: overview.redacted ? responses.map(redactTarget) : responses,
       outgoing: durations.outgoing.report(),
       served: durations.served.report(),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],

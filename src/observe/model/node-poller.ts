@@ -6,6 +6,7 @@ import type { Report } from '../schema/report.ts'
 import type { Part } from '../schema/requests.ts'
 import { type BeamIdentity, describeBeam, identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
+import { HIDDEN_DETAILS, redactBeam, redactReport } from './redaction.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
 
 /** The reason in the answer of a Tsunagi node that has no report service. */
@@ -16,8 +17,8 @@ const REQUEST_TIMEOUT_MS = 5000
 const RETRY_AFTER_REJECTION_MS = 30_000
 
 export interface PollerEvents {
-  /** Returns what the observatory may know of a report that has arrived. */
-  filter(report: Report): Report
+  /** Whether to redact each response as it arrives; see `redaction.ts`. */
+  readonly isRedacted: boolean
   /** A report has arrived; `node` already reflects it. */
   onReport(node: KnownNode, report: Report): void
   /** A BEAM node has gained or lost a link. */
@@ -80,7 +81,9 @@ export class NodePoller {
       if (this.#closing.signal.aborted) return
       if (!(error instanceof ObserveRequestError)) return this.#fail(known, error)
       if (error.state === 'none') return known.fail('waiting', error.message)
-      known.fail(error.state === 'absent' ? 'refused' : error.state, error.message)
+      // A rejection may quote the peer's error.
+      const isHidden = this.#events.isRedacted && error.state !== 'late' && error.message !== NOT_OBSERVABLE
+      known.fail(error.state === 'absent' ? 'refused' : error.state, isHidden ? HIDDEN_DETAILS : error.message)
     } finally {
       this.#pending.delete(known)
     }
@@ -103,7 +106,7 @@ export class NodePoller {
         return known.compareClocks(origin, this.#wallNow(), askedAt)
       })
       if (this.#closing.signal.aborted || known.state !== 'connected') return true
-      const report = this.#events.filter(received)
+      const report = this.#events.isRedacted ? redactReport(received) : received
       known.applyReport(report, this.#wallNow())
       this.#events.onReport(known, report)
       return true
@@ -123,7 +126,8 @@ export class NodePoller {
     const state = await readBeamState(this.#node, name, this.options)
     if (this.#closing.signal.aborted || known.state !== 'connected') return
     this.#identities.set(known, identity)
-    known.responded(describeBeam(name, identity, state), this.#wallNow())
+    const description = describeBeam(name, identity, state)
+    known.responded(this.#events.isRedacted ? redactBeam(description) : description, this.#wallNow())
     if (before === undefined || known.sees === undefined) return
     for (const peer of known.sees) if (!before.has(peer)) this.#events.onPeerChange(known, peer, true)
     for (const peer of before) if (!known.sees.has(peer)) this.#events.onPeerChange(known, peer, false)

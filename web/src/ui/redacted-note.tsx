@@ -5,7 +5,7 @@ export function RedactedNote() {
   if (useSection('overview')?.redacted !== true) return null
   return (
     <p class="soft">
-      To see keys, lock names, actor ids, topic names and messages, give this dashboard a <code>token</code>.
+      To see keys, names, messages and errors, give this dashboard a <code>token</code>.
     </p>
   )
 }
