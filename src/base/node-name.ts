@@ -64,6 +64,18 @@ export function isLoopbackHost(host: string): boolean {
   return host === 'localhost' || host === '::1' || /^(::ffff:)?127\.\d+\.\d+\.\d+$/.test(host)
 }
 
+/**
+ * Whether a connection is local: its other end is on this machine. It may still be a tunnel to another one. The
+ * `plaintext` option, `doctor`, `status` and the dashboard all use this definition.
+ */
+export function isOnThisMachine(ends: {
+  readonly localAddress?: string | undefined
+  readonly remoteAddress?: string | undefined
+}): boolean {
+  const { localAddress, remoteAddress } = ends
+  return remoteAddress !== undefined && (remoteAddress === localAddress || isLoopbackHost(remoteAddress))
+}
+
 /** Normalizes an address: unwraps an IPv4-mapped IPv6 address, and strips the zone from an IPv6 address. */
 export function plainAddress(address: string): string {
   return address.replace(/^::ffff:(?=\d+\.)/i, '').replace(/%.*$/, '')

@@ -1,4 +1,4 @@
-import { hostOf, isCliNode, isLoopbackHost } from '../base/node-name.ts'
+import { isCliNode } from '../base/node-name.ts'
 import type { LinkView } from '../observe/schema/view.ts'
 
 /** How a cluster's links are protected. Links between two BEAM nodes are left out. */
@@ -14,19 +14,14 @@ const MAX_NAMED_LINKS = 3
 
 export function summarizeLinks(links: readonly LinkView[]): LinkSummary {
   const pairs = { encrypted: new Set<string>(), local: new Set<string>(), plain: new Set<string>() }
-  for (const link of links) {
-    const [protection, ends] = [linkProtection(link), [link.from, link.to].sort()]
-    if (protection !== undefined && !ends.some(isCliNode)) pairs[protection].add(ends.join('\0'))
+  for (const { from, protection, to } of links) {
+    const ends = [from, to].sort()
+    if (protection !== null && !ends.some(isCliNode)) pairs[protection].add(ends.join('\0'))
   }
+  // With a sidecar at one end, only that end sees a local connection.
+  for (const pair of pairs.plain) pairs.local.delete(pair)
   const plain = Array.from(pairs.plain, (pair) => pair.split('\0'))
   return { encrypted: pairs.encrypted.size, local: pairs.local.size, plain }
-}
-
-/** Returns undefined for a link that is down, or that a BEAM node reports, because its report does not say. */
-function linkProtection({ address, from, state, tls, to, totals }: LinkView): keyof LinkSummary | undefined {
-  if (state !== 'connected' || totals === null) return undefined
-  if (tls !== null) return 'encrypted'
-  return hostOf(from) === hostOf(to) || isLoopbackHost(address ?? '') ? 'local' : 'plain'
 }
 
 /** Returns one line, or none if all links are local, as in development. */

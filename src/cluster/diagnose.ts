@@ -1,5 +1,5 @@
 import { TsunagiError } from '../base/errors.ts'
-import { isLoopbackHost } from '../base/node-name.ts'
+import { isLoopbackHost, isOnThisMachine } from '../base/node-name.ts'
 import { instance, rejectUnknownOptions } from '../base/options.ts'
 import { type WaitOptions, withTimeout } from '../base/wait.ts'
 import { epmdDirectory, isReachableRemotely } from '../erlang/peers/epmd-directory.ts'
@@ -112,20 +112,24 @@ export async function checkExposure(
 ): Promise<void> {
   const epmd = await inspectLocalEpmd(node, signal)
 
-  const tls = node.links().some((link) => link.node === peer.name && link.tls !== undefined)
-  const isLocal = isLoopbackHost(peer.host)
-  const link = tls
-    ? 'the link is encrypted'
-    : isLocal
-      ? 'the link does not leave this machine'
-      : 'the link is not encrypted'
-  const message = [link, epmd.message].filter((part) => part !== undefined).join('; ')
+  const link = internalsOf(node).linkTo(atom(peer.name))
+  if (link === undefined)
+    return void checks.add({ step: 'exposure', status: 'skipped', message: 'the link has closed' })
 
-  if (isLocal ? !epmd.open : tls) return void checks.ok('exposure', message)
-  const advice = isLocal
-    ? 'If only nodes on this machine connect to each other, hide the EPMD from other machines: set ERL_EPMD_ADDRESS=127.0.0.1, or use a firewall.'
-    : 'Anyone on the network can read and modify the messages. Use a trusted network, or TLS on all nodes.'
-  checks.add({ step: 'exposure', status: 'warning', message, advice })
+  const isEncrypted = link.tls !== undefined
+  const isLocal = isOnThisMachine(link)
+  const protection = isEncrypted ? 'is encrypted' : isLocal ? 'does not leave this machine' : 'is not encrypted'
+  const message = [`the link ${protection}`, epmd.message].filter((part) => part !== undefined).join('; ')
+  const warn = (advice: string): void => void checks.add({ step: 'exposure', status: 'warning', message, advice })
+
+  if (!isEncrypted && !isLocal) {
+    warn('Anyone on the network can read and modify the messages. Use a trusted network, or TLS on all nodes.')
+  } else if (epmd.open && isLoopbackHost(peer.host)) {
+    // No other machine can dial a node with such a name, so none needs to look it up.
+    warn(
+      'If only nodes on this machine connect to each other, hide the EPMD from other machines: set ERL_EPMD_ADDRESS=127.0.0.1, or use a firewall.',
+    )
+  } else checks.ok('exposure', message)
 }
 
 /** Returns the names in this machine's EPMD, and whether other machines can query it. */

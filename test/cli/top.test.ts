@@ -133,6 +133,7 @@ describe('the table', () => {
     queuedBytes: 0,
     full: false,
     silentSince: null,
+    protection: 'local',
     rtt: { last: 0.25, p50: 0.25, p99: 0.25 },
     reconnects: 0,
     retryAt: null,

@@ -87,6 +87,7 @@ function makeLink(link: LinkOverrides): LinkReport {
     full: false,
     rtt: null,
     silentSince: null,
+    isLocal: true,
     verifiedAt: null,
     tls: null,
     ...link,

@@ -113,6 +113,7 @@ function link(from: string, to: string): LinkView {
     totals: null,
     queuedBytes: isBeam(from) ? null : 0,
     silentSince: null,
+    protection: down || isBeam(from) ? null : 'local',
     full: false,
     rtt: down ? null : { last: wave(to, 0.4), p50: wave(from + to, 0.35), p99: 1.9 },
     reconnects: to === HARU ? 2 : 0,

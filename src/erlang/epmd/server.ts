@@ -7,7 +7,7 @@ import { emit } from '../../base/events.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { type Logger, silentLogger } from '../../base/logger.ts'
 import { setLatest } from '../../base/maps.ts'
-import { isLoopbackHost, plainAddress } from '../../base/node-name.ts'
+import { isOnThisMachine, plainAddress } from '../../base/node-name.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { type DiscoveryScope, detectScope } from './discovery-scope.ts'
 import { EpmdListener } from './listener.ts'
@@ -211,7 +211,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     const { socket } = connection
     // All other requests change state or reveal more, so only local clients may send them.
     const isPublic = request.type === 'port-please2' || request.type === 'names'
-    if (!isPublic && !isLocalPeer(socket)) return this.#disconnect(connection)
+    if (!isPublic && !isOnThisMachine(socket)) return this.#disconnect(connection)
 
     switch (request.type) {
       case 'alive2':
@@ -333,12 +333,6 @@ export async function startEpmd(options: Partial<EpmdServerOptions> = {}): Promi
   const server = new EpmdServer({ ...options, port, relaxed, address, killable: true, inherit: true })
   await server.listen()
   return server
-}
-
-/** Whether a client is on this machine: it uses loopback, or the address that it connected to. As in epmd_srv.c. */
-function isLocalPeer({ remoteAddress, localAddress }: Socket): boolean {
-  if (remoteAddress === undefined) return false
-  return remoteAddress === localAddress || isLoopbackHost(remoteAddress)
 }
 
 /** Whether a name can be safely listed in the line-based NAMES reply. */

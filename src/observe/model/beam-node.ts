@@ -169,6 +169,7 @@ function beamLink(from: string, to: string, nodeType: 'visible' | 'hidden'): Lin
     full: false,
     rtt: null,
     silentSince: null,
+    protection: null,
     reconnects: 0,
     retryAt: null,
     error: null,

@@ -162,11 +162,12 @@ export class KnownReports {
   }
 
   #toLinkView(link: LinkReport): LinkView {
-    const { dialled, hidden, ours: _, tls, ups, verifiedAt: _verifiedAt, ...same } = link
+    const { dialled, hidden, isLocal, ours: _, tls, ups, verifiedAt: _verifiedAt, ...same } = link
     return {
       ...same,
       from: this.#name,
       nodeType: hidden === null ? null : hidden ? 'hidden' : 'visible',
+      protection: tls !== null ? 'encrypted' : isLocal === null ? null : isLocal ? 'local' : 'plain',
       dialledBy: dialled === null ? null : dialled ? this.#name : same.to,
       traffic: this.#linkRates.get(same.to) ?? null,
       reconnects: Math.max(0, ups - 1),

@@ -5,7 +5,7 @@ import { cpuUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { readMemoryUsage } from '../../base/heap.ts'
-import { isCliNode } from '../../base/node-name.ts'
+import { isCliNode, isOnThisMachine } from '../../base/node-name.ts'
 import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import { version } from '../../base/version.ts'
@@ -13,6 +13,7 @@ import type { Topology } from '../../cluster/topology.ts'
 import { isInDeployGrace } from '../../cluster/topology-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
+import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
@@ -209,6 +210,7 @@ export class Reporter {
     peers.sort((a, b) => Number(b.state === 'connected') - Number(a.state === 'connected'))
     return peers.map((peer) => {
       const link = links.get(peer.node)
+      const ends = internalsOf(this.node).linkTo(atom(peer.node))
       return {
         to: peer.node,
         state: peer.state,
@@ -217,6 +219,7 @@ export class Reporter {
         dialled: peer.dialled ?? null,
         upSince: this.times.ago(peer.upFor),
         address: link?.address ?? null,
+        isLocal: ends === undefined ? null : isOnThisMachine(ends),
         wantedBy: peer.wantedBy.slice(0, 20).map((it) => truncate(it, 100)),
         ups: peer.ups,
         retryAt: this.times.in(peer.retryIn),

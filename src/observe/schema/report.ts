@@ -117,6 +117,8 @@ export const linkFields = {
 const link = fields({
   ...linkFields,
   ours: flag,
+  /** Whether the other end of the connection is on the same machine; null if it is down, or if that is unknown. */
+  isLocal: maybe(flag),
   hidden: maybe(flag),
   dialled: maybe(flag),
   ups: count,

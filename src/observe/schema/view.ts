@@ -154,7 +154,7 @@ export interface Overview {
   readonly actions: boolean
   /** Whether viewers may use `Observatory.tail`. */
   readonly tail: boolean
-  /** Set on a dashboard without a token, which lists no keys, and has placeholders for lock names, actor ids and topics. */
+  /** Set on a dashboard without a token, which has placeholders for error messages and for names that may hold data. */
   readonly redacted?: true
   readonly counts: {
     /** Nodes that are up, including this one. */
@@ -307,6 +307,11 @@ export interface LinkView extends Fields<typeof linkFields> {
   /** The node that reports the link. */
   readonly from: string
   readonly nodeType: 'visible' | 'hidden' | null
+  /**
+   * `encrypted`: it uses TLS. `local`: it does not, but both ends are on one machine. `plain`: it crosses the network
+   * unencrypted. Null if the link is down, or if `from` does not say, as is the case for BEAM nodes.
+   */
+  readonly protection: 'encrypted' | 'local' | 'plain' | null
   /** The end that initiated the connection; null if unknown. */
   readonly dialledBy: string | null
   /** Rates over the last interval; null if the reporting node does not count traffic, as is the case for BEAM nodes. */

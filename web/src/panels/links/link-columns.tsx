@@ -26,6 +26,11 @@ function trafficColumn(id: string, label: string, bytes: keyof Traffic, messages
   }
 }
 
+function describeProtection({ protection, tls }: LinkView): string | null {
+  if (protection === null) return null
+  return tls?.protocol ?? (protection === 'local' ? 'local' : 'no')
+}
+
 /** @param actors the nodes that accept actions */
 export function linkColumns(actions: boolean, actors: ReadonlySet<string>): readonly Column<LinkView>[] {
   const columns: Column<LinkView>[] = [
@@ -78,8 +83,9 @@ export function linkColumns(actions: boolean, actors: ReadonlySet<string>): read
       id: 'tls',
       minor: true,
       label: 'TLS',
-      cell: ({ tls }) => (tls === null ? 'no' : <span title={tls.cipher ?? undefined}>{tls.protocol}</span>),
-      value: ({ tls }) => tls?.protocol ?? 'no',
+      hint: 'A local link is not encrypted, but stays on one machine',
+      cell: (link) => <span title={link.tls?.cipher ?? undefined}>{describeProtection(link) ?? '–'}</span>,
+      value: describeProtection,
     },
     {
       id: 'error',
