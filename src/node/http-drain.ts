@@ -52,6 +52,22 @@ const socketsOf = (server: Server): Socket[] => [...(openSockets.get(server) ?? 
 /** Node.js takes the HTTP parser off a socket when it upgrades it. */
 const upgradedSocketsOf = (server: Server): Socket[] => socketsOf(server).filter((it) => !Reflect.get(it, 'parser'))
 
+/**
+ * Calls a method that closes idle connections. Node.js counts a connection as idle once its response has called `end()`, even
+ * if most of the body is still unsent, and has no way to exempt one. So such sockets ignore `destroy()` during the call.
+ */
+function sparingUnsentData(server: Server, closeIdle: () => void): void {
+  const sending = socketsOf(server)
+    .filter(({ writableLength }) => writableLength > 0)
+    .map((socket) => ({ socket, destroy: socket.destroy }))
+  for (const { socket } of sending) socket.destroy = () => socket
+  try {
+    closeIdle()
+  } finally {
+    for (const { socket, destroy } of sending) socket.destroy = destroy
+  }
+}
+
 /** Makes a leaving node finish a server's requests before anything that they may need stops, and close its upgraded sockets. */
 export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): void {
   const sleep = (ms: number): Promise<void> => new Promise((resolve) => clock.after(ms, resolve, { keepAlive: true }))
@@ -59,12 +75,14 @@ export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): 
 
   const finishRequests = async (): Promise<void> => {
     const startedAt = clock.now()
-    const closed = new Promise<void>((resolve) => server.close(() => resolve())).then(() => (isDrained = true))
+    const closed = new Promise((resolve) => sparingUnsentData(server, () => server.close(resolve))).then(
+      () => (isDrained = true),
+    )
     server.prependListener('request', (_, response) => response.setHeader('Connection', 'close'))
 
     while (!isDrained && !shutdown.hasReached('grace')) {
       await Promise.race([closed, sleep(SWEEP_INTERVAL_MS)])
-      server.closeIdleConnections()
+      sparingUnsentData(server, () => server.closeIdleConnections())
       if (clock.now() - startedAt >= UNUSED_CONNECTION_MS)
         for (const socket of socketsOf(server)) if (socket.bytesRead === 0) socket.destroy()
       if (await hasOnlyUpgradedSockets(server)) isDrained = true
@@ -80,6 +98,8 @@ export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): 
     // Destroying a socket could discard its close frame. The application may still write to it, which must not throw.
     for (const socket of sockets) socket.on('error', () => {}).end()
     await sleep(UPGRADED_CLOSE_MS)
+    if (sockets.some(({ destroyed, writableLength }) => !destroyed && writableLength > 0))
+      shutdown.cutShort('upgraded sockets had unsent data')
     for (const socket of sockets) socket.destroy()
     await sleep(UPGRADED_CLOSE_MS)
   }

@@ -13,6 +13,8 @@ import { startCluster } from '../../src/testing/index.ts'
 import { makeCertificates } from '../support/certificates.ts'
 
 const PATIENT = { deadline: Number.POSITIVE_INFINITY }
+/** More than the kernel's socket buffers hold. */
+const LARGE_BODY = Buffer.alloc(32_000_000)
 
 async function serve(protocol: 'http' | 'https' = 'http') {
   const warnings: string[] = []
@@ -57,6 +59,21 @@ describe.for(['http', 'https'] as const)('leave() with an %s server', (protocol)
     expect(warnings).toEqual([])
   })
 
+  it.for(['before', 'after'])('sends the whole of a large response that has ended %s the call', async (when) => {
+    const { get, node, server, warnings } = await serve(protocol)
+    const response = get()
+    const [, unfinished] = await once(server, 'request')
+
+    if (when === 'before') unfinished.end(LARGE_BODY)
+    const left = node.leave({ servers: [server], ...PATIENT })
+    if (when === 'after') unfinished.end(LARGE_BODY)
+    await pause(300)
+
+    expect((await text(await response)).length).toBe(LARGE_BODY.length)
+    await left
+    expect(warnings).toEqual([])
+  })
+
   it('closes its WebSockets after the last request, and lets their listeners use the node', async () => {
     const { ca, get, node, other, server, url } = await serve(protocol)
     new WebSocketServer({ server }).on('connection', (socket) =>
@@ -86,6 +103,23 @@ describe('leave() with servers', () => {
     await node.leave({ servers: [server], deadline: 1000 })
 
     expect([await body, warnings]).toEqual(['ECONNRESET', ['leave() cut work short: HTTP requests had not finished']])
+  })
+
+  it('says so if a client never reads what was sent to it', async () => {
+    const { get, node, port, server, warnings } = await serve()
+    server.on('request', (_, response) => response.end(LARGE_BODY))
+    server.on('upgrade', (_, socket) => socket.write(LARGE_BODY))
+    ;(await get()).on('error', () => {})
+    const stalled = connect({ port, host: '127.0.0.1' }).on('error', () => {})
+    onTestFinished(() => void stalled.destroy())
+    stalled.write('GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade\r\nUpgrade: raw\r\n\r\n')
+    await once(server, 'upgrade')
+
+    await node.leave({ servers: [server], deadline: 4000 })
+
+    expect(warnings).toEqual([
+      expect.stringContaining('HTTP requests had not finished; upgraded sockets had unsent data'),
+    ])
   })
 
   it('does not wait for a connection that never sends a request, or a client that never closes', async () => {
