@@ -12,3 +12,9 @@ export const USES_NODE_NAMES = Symbol.for('tsunagi.uses-node-names')
 
 /** A store option that names a service. The store is only used for that service until someone else opens it too. */
 export const ONLY_FOR_SERVICE = Symbol.for('tsunagi.only-for-service')
+
+/**
+ * Marks the start function of a built-in service that writes only to its state, which is always fenced. Following its code
+ * would slow down every promise in the process before Node.js 24.
+ */
+export const WRITES_ONLY_STATE = Symbol.for('tsunagi.writes-only-state')

@@ -192,6 +192,11 @@ export class Shutdown {
     return this.#heldBack !== undefined && !this.hasEarlierWork
   }
 
+  /** Whether `leave()` has rejected, because holders have outlasted its deadline. */
+  get hasFailed(): boolean {
+    return this.#hasFailed
+  }
+
   /** Whether it is time to pass calls in a `concurrency` queue to other providers. */
   get movesQueuedCalls(): boolean {
     return this.hasReached('drain') && this.#elapsedMs >= this.#intakeMs + QUEUED_CALLS_MS

@@ -42,6 +42,8 @@ export function leavingRoles(
       if (shutdown.abortsLocks) for (const { roles } of stores()) roles.stopApplication('lock')
       if (shutdown.hasReached('release')) for (const { roles } of stores()) roles.stopApplication('singleton')
       if (shutdown.refusesLocks) for (const { roles } of stores()) roles.refuseLocks()
+      // From now on, the node may stay open indefinitely, and its singletons would run nowhere.
+      if (shutdown.hasFailed) for (const { roles } of stores()) roles.releaseLingering()
     },
   }
 }

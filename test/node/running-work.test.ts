@@ -190,7 +190,66 @@ describeEveryEngine('a job that outlasts the deadline of leave()', (open) => {
   })
 })
 
+describe("a leaving node's singleton", () => {
+  it.for([true, false])('finishes a round that its cleanup does not await (under a lock: %s)', WAIT, async (locks) => {
+    await using scene = await startPair()
+    const [old, next] = [scene.old.store(), scene.next.store()]
+    const [work, stopped, round, successor] = [createWork(), deferred(), deferred<unknown>(), deferred<unknown>()]
+    const charge = () => work.run().then(() => old.put('paid', true))
+    old.singleton('reminders', () => {
+      ;(locks ? old.lock('invoice', charge) : charge()).then(() => round.resolve('paid'), round.resolve)
+      return stopped.resolve
+    })
+    await work.started
+    next.singleton('reminders', () => next.get('paid', { consistent: true }).then(successor.resolve))
+    if (!locks) await new Promise<void>((held) => void old.lock('report', () => Promise.all([held(), round.promise])))
+
+    const left = scene.old.leave(PATIENT)
+    await stopped.promise
+    await pause(SETTLE_MS)
+    work.finish()
+    await left
+
+    expect([await round.promise, await successor.promise, scene.losses()]).toEqual(['paid', true, []])
+  })
+
+  it.for(['its cleanup is async', 'it is closed', 'leave() rejects'])(
+    'passes on before the node closes if %s',
+    WAIT,
+    async (cause) => {
+      await using scene = await startPair()
+      const [store, stopped, successor] = [scene.old.store(), deferred(), deferred<unknown>()]
+      const cleanup = cause === 'its cleanup is async' ? async () => stopped.resolve() : stopped.resolve
+      const singleton = store.singleton('reminders', () => cleanup)
+      await vi.waitUntil(() => singleton.isRunning, WAIT)
+      scene.next.store().singleton('reminders', successor.resolve)
+      await using _ = await store.lock('report')
+
+      scene.old.leave(cause === 'leave() rejects' ? { deadline: 200 } : PATIENT).catch(() => {})
+      await stopped.promise
+      if (cause === 'it is closed') await singleton.close()
+      await successor.promise
+
+      expect(scene.old.closed).toBe(false)
+    },
+  )
+})
+
 describe('a leaving node', () => {
+  it('tells the holder of a lock, and a caller that waits for it, that it is leaving', WAIT, async () => {
+    await using scene = await startPair()
+    const store = scene.old.store()
+    const { signal, release } = await store.lock('invoice')
+    const waiter = store.lock('invoice', () => {}).catch((error) => error)
+
+    await Promise.all([scene.old.leave(PATIENT), waiter.then(release)])
+
+    expect([signal.reason, await waiter]).toMatchObject([
+      { code: 'ERR_CLOSED', message: 'the lock "invoice" must be released: this node is leaving' },
+      { code: 'ERR_CLOSED', message: 'the lock "invoice" was not acquired: this node is leaving' },
+    ])
+  })
+
   it(
     'is not delayed by holders that wait for their signal, or by a steady flow of locks and handlers',
     WAIT,

@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
-import { ONLY_FOR_SERVICE } from '../../base/internal-protocol.ts'
+import { ONLY_FOR_SERVICE, WRITES_ONLY_STATE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
-import type { Service, ServiceClient, Store, StoreOptions } from '../../store/index.ts'
+import type { Service, ServiceClient, StartService, Store, StoreOptions } from '../../store/index.ts'
 import { clientId } from './clients.ts'
 import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
@@ -138,7 +138,8 @@ export class QueueClient {
       workerNodes: (queueKey) => this.names.workerNodes(queueKey),
       countPausedWorkers: (queueKey) => this.names.countPausedWorkers(queueKey),
     }
-    const service = store.service(SERVICE_NAME, (state, context) => QueueServer.start(host, state, context))
+    const start: StartService = (state, context) => QueueServer.start(host, state, context)
+    const service = store.service(SERVICE_NAME, Object.assign(start, { [WRITES_ONLY_STATE]: true }))
     return { service, store }
   }
 

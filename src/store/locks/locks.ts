@@ -1,7 +1,7 @@
 import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
 import { checkGracePeriod, duration, integer, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
-import { runFenced } from '../values/lock-scope.ts'
+import { holdSingletonsUntil, LockScope } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { RoleRequest } from './role-request.ts'
@@ -47,7 +47,9 @@ export class Locks {
 
   /** Holds a lock while `fn` runs, and fences its writes. */
   run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options?: HoldOptions): Promise<T> {
-    return this.#hold(name, (request) => runFenced(this.#core, request, () => fn(toHandle(request))), options)
+    const run = (request: RoleRequest): Promise<T> =>
+      LockScope.hold(this.#core, request, (scope) => scope.run(() => fn(toHandle(request))))
+    return this.#hold(name, run, options)
   }
 
   /** Holds a lock until the caller releases it. */
@@ -81,7 +83,7 @@ export class Locks {
       if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${store} ${name}`)
       return run(request)
     }
-    return this.#roles.hold('lock', name, use, {
+    const held = this.#roles.hold('lock', name, use, {
       concurrency,
       durability,
       // If later calls counted, a steady flow of short locks would make every shutdown use up the whole period.
@@ -92,6 +94,7 @@ export class Locks {
       awaitsRelease: true,
       isApplication: true,
     })
+    return holdSingletonsUntil(held)
   }
 }
 

@@ -1,8 +1,18 @@
 import { withoutContext } from '../../base/async-context.ts'
-import { deferred } from '../../base/wait.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { type Deferred, deferred } from '../../base/wait.ts'
 import { StoreError } from '../engine/store-error.ts'
 import type { HeldRole } from '../values/lock-scope.ts'
 import type { RoleKind } from './candidates.ts'
+
+/** Describes a role in error messages. */
+export const describeRole = (kind: RoleKind, name: string): string => `the ${kind} ${JSON.stringify(name)}`
+
+/** The error with which a leaving node stops a role's holder, or rejects a request for the role. */
+export function leavingError(description: string, isHeld: boolean): TsunagiError {
+  const outcome = isHeld ? 'must be released' : 'was not acquired'
+  return new TsunagiError('ERR_CLOSED', `${description} ${outcome}: this node is leaving`)
+}
 
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */
 export class RoleRequest implements HeldRole {
@@ -16,11 +26,15 @@ export class RoleRequest implements HeldRole {
   /** The caller has a `timeout` of 0. */
   isSingleAttempt = false
   isReleased = false
+  /** The holder's code has stopped, and only {@link RoleRequest.linger} keeps the role. */
+  isLingering = false
   /** Why the role was lost. A holder that was only told to stop still has its role. */
   loss: StoreError | undefined
   readonly #granted = deferred()
   readonly #checkLease: () => void
   #reason: unknown
+  /** Defined if `leave()` was the first to abort this request. The next abort resolves it. */
+  #dismissed: Deferred<void> | undefined
   /** Created lazily, because most locks are held only briefly. */
   #controller: AbortController | undefined
 
@@ -36,9 +50,8 @@ export class RoleRequest implements HeldRole {
     return this.#granted.promise
   }
 
-  /** Describes the role in error messages. */
   get description(): string {
-    return `the ${this.kind} ${JSON.stringify(this.name)}`
+    return describeRole(this.kind, this.name)
   }
 
   /** Whether the role is lost, even if this process has only just resumed from a pause. */
@@ -76,7 +89,7 @@ export class RoleRequest implements HeldRole {
 
   throwIfLost(): void {
     if (this.isLost) throw this.loss
-    if (this.isReleased) throw new StoreError('ERR_LOCK_LOST', `${this.description} has stopped on this node`)
+    if (this.isReleased) throw new StoreError('ERR_LOCK_LOST', `${this.description} is no longer held by this node`)
   }
 
   grant(fence: number): void {
@@ -85,6 +98,28 @@ export class RoleRequest implements HeldRole {
   }
 
   abort(reason: unknown): void {
+    this.#dismissed?.resolve()
+    this.#abort(reason)
+  }
+
+  /** Aborts the request because its node is leaving. */
+  retire(): void {
+    if (this.isAborted) return
+    this.#dismissed = deferred()
+    this.#abort(leavingError(this.description, this.fence > 0))
+  }
+
+  /**
+   * If the request was retired, waits until it is aborted again, typically because its store closes. Work that the holder
+   * has not awaited can then write for as long as the node is open, and no successor runs alongside it.
+   */
+  async linger(): Promise<void> {
+    this.isLingering = true
+    await this.#dismissed?.promise
+    this.isLingering = false
+  }
+
+  #abort(reason: unknown): void {
     if (this.isAborted) return
     this.isAborted = true
     this.#reason = reason

@@ -28,7 +28,7 @@ import {
   type Role,
   type RoleKind,
 } from './candidates.ts'
-import { RoleRequest } from './role-request.ts'
+import { describeRole, leavingError, RoleRequest } from './role-request.ts'
 
 const NEVER_ABORTED = new AbortController().signal
 /** The delay before a failed write of a candidate's key is retried. */
@@ -161,7 +161,7 @@ export class Roles {
 
   /** The requests under which the application's code is running. */
   get running(): RoleRequest[] {
-    return [...this.#requests.values()].filter(({ isApplication, fence }) => isApplication && fence > 0)
+    return [...this.#requests.values()].filter((each) => each.isApplication && each.fence > 0 && !each.isLingering)
   }
 
   /** The longest `gracePeriod` among the requests that hold a role, or wait for one. */
@@ -258,7 +258,8 @@ export class Roles {
     const { signal } = options
     signal?.throwIfAborted()
     const isRetired = kind === 'singleton' ? this.#stoppedKinds.has(kind) : this.#refusesLocks
-    if (this.#isClosing || (isRetired && options.isApplication)) throw this.#core.closedError()
+    if (this.#isClosing) throw this.#core.closedError()
+    if (isRetired && options.isApplication) throw leavingError(describeRole(kind, name), false)
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
     const request = new RoleRequest(kind, name, this.checkLeases)
@@ -329,10 +330,15 @@ export class Roles {
     this.#abortApplication('lock')
   }
 
+  /** Hands over the singletons that have stopped, without waiting for the store to close: see {@link RoleRequest.linger}. */
+  releaseLingering(): void {
+    for (const request of this.#requests.values()) if (request.isLingering) request.abort(undefined)
+  }
+
   #abortApplication(kind: RoleKind): void {
     this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
-      if (request.isApplication && request.kind === kind) request.abort(this.#core.closedError())
+      if (request.isApplication && request.kind === kind) request.retire()
     }
   }
 

@@ -1,4 +1,5 @@
-import { runFenced } from '../values/lock-scope.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
+import { LockScope } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { Candidacy } from './candidacy.ts'
 import type { RoleRequest } from './role-request.ts'
@@ -23,13 +24,16 @@ export class Singleton implements AsyncDisposable {
   readonly #candidacy: Candidacy
   /** Defined while an instance runs. */
   #request: RoleRequest | undefined
+  /** The last instance that has started on this node. */
+  #instance: { readonly scope: LockScope; readonly stopped: Promise<unknown> } | undefined
 
   /** Use `store.singleton`. @param failed called when an instance has failed */
   constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
     this.name = name
     this.#start = start
     this.#failed = failed
-    const run = (request: RoleRequest): Promise<void> => runFenced(core, request, () => this.#run(request))
+    const run = (request: RoleRequest): Promise<void> =>
+      LockScope.hold(core, request, (scope) => this.#hold(request, scope))
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
 
@@ -43,17 +47,28 @@ export class Singleton implements AsyncDisposable {
 
   /**
    * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
-   * again. Resolves when the instance has stopped. Idempotent.
+   * again. Resolves when the instance has stopped, and the locks that it has requested have ended. Idempotent.
    */
-  close(): Promise<void> {
-    return this.#candidacy.close()
+  async close(): Promise<void> {
+    const released = this.#candidacy.close()
+    // The instance's own code may be inside one of the locks that the release waits for.
+    await (this.#instance?.scope.isCurrent ? this.#instance.stopped : released)
   }
 
   [Symbol.asyncDispose](): Promise<void> {
     return this.close()
   }
 
-  async #run(request: RoleRequest): Promise<void> {
+  async #hold(request: RoleRequest, scope: LockScope): Promise<void> {
+    const stopped = scope.run(() => this.#run(request))
+    this.#instance = { scope, stopped }
+    if ((await stopped) === 'finished') return
+    await scope.settled()
+    await request.linger()
+  }
+
+  /** Resolves with `unknown` if the instance has stopped without awaiting anything, so that its last round may be running. */
+  async #run(request: RoleRequest): Promise<'finished' | 'unknown'> {
     this.#request = request
     const { fence, signal } = request
     const failure = new AbortController()
@@ -61,14 +76,17 @@ export class Singleton implements AsyncDisposable {
 
     try {
       const stop = toStopFunction(await this.#start(handle))
+      if (stop === undefined && signal.aborted) return 'finished'
       await aborted(signal)
-      await stop?.()
+      const cleanup = stop?.()
+      if (!isPromiseLike(cleanup)) return 'unknown'
+      await cleanup
     } catch (error) {
       if (signal.aborted) {
         // Many functions stop by throwing the signal's abort reason. Any other error comes from their cleanup.
         const { name, cause } = (error ?? {}) as Partial<Error>
         if (error !== signal.reason && cause !== signal.reason && name !== 'AbortError') this.#failed(error)
-        return
+        return 'finished'
       }
       // Cancel any work that the instance started before it failed.
       failure.abort(error)
@@ -76,6 +94,7 @@ export class Singleton implements AsyncDisposable {
     } finally {
       this.#request = undefined
     }
+    return 'finished'
   }
 }
 

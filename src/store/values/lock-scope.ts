@@ -1,58 +1,146 @@
-// Fences the writes that the application makes under its locks and singletons, by following their code across `await`s.
-// Handlers, subscribers and listeners run without an async context, so they belong to no scope.
+// Fences the writes that the application makes under its locks, singletons and services, by following their code across
+// `await`s. Called methods, subscribers and listeners run without an async context, so they belong to no scope.
 import { AsyncLocalStorage } from 'node:async_hooks'
+import { hasCode } from '../../base/errors.ts'
+import { setImmediate } from '../../base/timers.ts'
 import type { StoreCore } from './store-core.ts'
 
-/** A lock or a singleton that has been granted. */
+/** A lock, a singleton or a service that has been granted. */
 export interface HeldRole {
   readonly kind: string
+  /** Identifies the role within its store. */
+  readonly description: string
   readonly fence: number
+  readonly isLost: boolean
   /** @throws StoreError `ERR_LOCK_LOST` if this node knows that it no longer holds the role */
   throwIfLost(): void
 }
 
-/** One run of the application's code under a role. */
-interface Scope {
-  readonly core: StoreCore
-  readonly role: HeldRole
-  /** The scope whose code has requested this role. It can belong to another store. */
-  readonly outer: Scope | undefined
-  readonly pendingWrites: Set<Promise<unknown>>
-  /** False once a lock's function has settled. The timers that it leaves behind are like any other code. */
-  isFenced: boolean
-}
+const NO_SCOPES: readonly LockScope[] = []
 
 /** Before Node.js 24, an enabled storage slows down every promise in the process, so it is enabled only while needed. */
-const storage = new AsyncLocalStorage<Scope>()
-/** The running scopes, and the open stores that have run a singleton. */
-const users = new Set<Scope | StoreCore>()
+const storage = new AsyncLocalStorage<readonly LockScope[]>()
+/** The scopes that have not ended, and the open stores that have a scope that stays fenced. */
+const users = new Set<LockScope | StoreCore>()
 
-function removeUser(user: Scope | StoreCore): void {
+/** The scopes of all stores that enclose the calling code. */
+const enclosingScopes = (): readonly LockScope[] => (users.size > 0 && storage.getStore()) || NO_SCOPES
+
+function removeUser(user: LockScope | StoreCore): void {
   users.delete(user)
   if (users.size === 0) storage.disable()
 }
 
-/**
- * Runs `code` under a role. Settles once `code` and the writes that it has started have settled, because releasing the role
- * earlier would make a write fail only for not being awaited.
- *
- * A singleton's code stays fenced afterwards. Its work typically runs in timers, and its last round may still be going.
- */
-export async function runFenced<T>(core: StoreCore, role: HeldRole, code: () => Promise<T> | T): Promise<T> {
-  const staysFenced = role.kind === 'singleton'
-  if (staysFenced && !users.has(core)) {
-    users.add(core)
-    core.onClose(() => removeUser(core))
+/** The application's code under one grant of a role. */
+export class LockScope {
+  readonly core: StoreCore
+  readonly role: HeldRole
+  /** The scopes whose code has requested this role, followed by this one. */
+  readonly #chain: readonly LockScope[]
+  readonly #pendingWrites = new Set<Promise<unknown>>()
+  #pendingLocks: Set<Promise<unknown>> | undefined
+  /** `settling` is the wait for the writes and locks that the code has left behind. The role is released once `ended`. */
+  #state: 'running' | 'settling' | 'ended' = 'running'
+  /** A write can be rejected before this node learns that it has lost the role. */
+  #isLost = false
+
+  /**
+   * Calls `use`, which passes the application's code to {@link LockScope.run}. Settles once `use` and the writes of that
+   * code have settled, because releasing the role earlier would make a write fail only for not being awaited.
+   */
+  static async hold<T>(core: StoreCore, role: HeldRole, use: (scope: LockScope) => Promise<T> | T): Promise<T> {
+    const scope = new LockScope(core, role)
+    users.add(scope)
+    try {
+      return await use(scope)
+    } finally {
+      scope.#state = 'settling'
+      scope.#isLost ||= role.isLost
+      if (scope.#pendingWrites.size > 0 || scope.#hasLocks) await scope.settled()
+      scope.#end()
+    }
   }
 
-  const scope: Scope = { core, role, outer: enclosingScope(), pendingWrites: new Set(), isFenced: true }
-  users.add(scope)
-  try {
-    return await storage.run(scope, code)
-  } finally {
-    scope.isFenced = staysFenced
-    removeUser(scope)
-    if (scope.pendingWrites.size > 0) await Promise.allSettled(scope.pendingWrites)
+  private constructor(core: StoreCore, role: HeldRole) {
+    this.core = core
+    this.role = role
+    this.#chain = [...enclosingScopes().filter((outer) => outer.#encloses(this)), this]
+  }
+
+  /**
+   * The timers that a lock's function leaves behind are like any other code, unless the lock was lost: the first rejected
+   * write settles a `Promise.all`, whose other branches go on. A singleton or a service typically works in timers, and its
+   * last round may still be going.
+   */
+  get isFenced(): boolean {
+    return this.#state === 'running' || this.#isLost || this.role.kind === 'singleton'
+  }
+
+  /** Whether the calling code runs in this scope. */
+  get isCurrent(): boolean {
+    return enclosingScopes().includes(this)
+  }
+
+  run<T>(code: () => T): T {
+    return storage.run(this.#chain, code)
+  }
+
+  /** Resolves when the writes that have started, and a singleton's locks, have ended. */
+  async settled(): Promise<void> {
+    do {
+      const locks = this.#hasLocks ? [...(this.#pendingLocks ?? [])] : []
+      await Promise.allSettled([...this.#pendingWrites, ...locks])
+      // A round that takes one lock after another requests the next one in this turn.
+      if (locks.length > 0) await new Promise<void>((resolve) => setImmediate(resolve))
+    } while (this.#hasLocks)
+  }
+
+  addWrite(write: Promise<unknown>): void {
+    this.#pendingWrites.add(write)
+    write.then(
+      () => this.#pendingWrites.delete(write),
+      (error) => {
+        this.#pendingWrites.delete(write)
+        this.#isLost ||= this.#state !== 'ended' && hasCode(error, 'ERR_LOCK_LOST')
+      },
+    )
+  }
+
+  /**
+   * Only a singleton waits for its locks, because their writes carry its token to the end. A lock stops fencing them when
+   * its function settles, and would deadlock if that function had requested the same lock for its next run.
+   */
+  addLock(lock: Promise<unknown>): void {
+    if (this.role.kind !== 'singleton') return
+    this.#pendingLocks ??= new Set()
+    this.#pendingLocks.add(lock)
+    const remove = (): unknown => this.#pendingLocks?.delete(lock)
+    lock.then(remove, remove)
+  }
+
+  /** A role that has been lost protects no lock, so it does not wait for any. */
+  get #hasLocks(): boolean {
+    return this.#pendingLocks !== undefined && this.#pendingLocks.size > 0 && !this.role.isLost
+  }
+
+  /**
+   * Whether this scope also fences a lock that its code has just acquired. After an orderly release, that lock stands alone.
+   * After a loss, only the same lock does, so that a job that schedules its next run recovers.
+   */
+  #encloses(inner: LockScope): boolean {
+    if (!this.isFenced || (this.#state === 'ended' && !this.#isLost)) return false
+    return this.#state === 'running' || this.core !== inner.core || this.role.description !== inner.role.description
+  }
+
+  #end(): void {
+    const { core } = this
+    this.#state = 'ended'
+    this.#isLost ||= this.role.isLost
+    if (this.isFenced && !users.has(core) && !core.closed) {
+      users.add(core)
+      core.onClose(() => removeUser(core))
+    }
+    removeUser(this)
   }
 }
 
@@ -63,8 +151,8 @@ export async function runFenced<T>(core: StoreCore, role: HeldRole, code: () => 
  */
 export function enclosingFences(core: StoreCore): number[] | undefined {
   let fences: number[] | undefined
-  for (let scope = enclosingScope(); scope !== undefined; scope = scope.outer) {
-    if (!scope.isFenced || scope.core !== core) continue
+  for (const scope of enclosingScopes()) {
+    if (scope.core !== core || !scope.isFenced) continue
     scope.role.throwIfLost()
     fences ??= []
     fences.push(scope.role.fence)
@@ -74,19 +162,12 @@ export function enclosingFences(core: StoreCore): number[] | undefined {
 
 /** Keeps the store's roles that enclose the calling code until a write has settled. Returns the same promise. */
 export function holdRolesUntil<T>(core: StoreCore, write: Promise<T>): Promise<T> {
-  for (let scope = enclosingScope(); scope !== undefined; scope = scope.outer) {
-    if (!scope.isFenced || scope.core !== core) continue
-    const { pendingWrites } = scope
-    const remove = (): boolean => pendingWrites.delete(write)
-    pendingWrites.add(write)
-    write.then(remove, remove)
-  }
+  for (const scope of enclosingScopes()) if (scope.core === core && scope.isFenced) scope.addWrite(write)
   return write
 }
 
-/** Skips the scopes that have ended, so that a job that schedules its next run does not build an endless chain. */
-function enclosingScope(): Scope | undefined {
-  let scope = users.size === 0 ? undefined : storage.getStore()
-  while (scope?.isFenced === false) scope = scope.outer
-  return scope
+/** Keeps the singletons and services that enclose the calling code until a lock has ended. Returns the same promise. */
+export function holdSingletonsUntil<T>(lock: Promise<T>): Promise<T> {
+  for (const scope of enclosingScopes()) scope.addLock(lock)
+  return lock
 }

@@ -68,6 +68,23 @@ describeEveryEngine('writes under a lock', (open) => {
     expect(await store.get('n', { consistent: true })).toBe(1)
   })
 
+  it.for([true, false])('stay fenced after its function only if it was lost (%s)', WAIT, async (isLost) => {
+    await using scene = await open()
+    const [, , store] = scene.stores
+    const settled = deferred()
+    let later: Promise<string>[] = []
+
+    const sale = store.lock('sale', () => {
+      const writes = [() => store.put('y', 1), () => store.lock('inner', () => store.put('z', 1))]
+      later = writes.map((write) => outcome(settled.promise.then(write)))
+      return Promise.all([isLost && revoke(store, 'sale'), store.put('x', 1)])
+    })
+    const first = await outcome(sale)
+    settled.resolve()
+
+    expect([first, ...(await Promise.all(later))]).toEqual(new Array(3).fill(isLost ? LOST : 'written'))
+  })
+
   it('succeed while it is held, even if its function does not await them', WAIT, async () => {
     await using scene = await open()
     const [, , store] = scene.stores
@@ -83,13 +100,13 @@ describeEveryEngine('writes under a lock', (open) => {
 })
 
 describe('a lost lock', () => {
-  it("does not fence other callers' writes, other stores, subscribers, or what its function leaves behind", async () => {
+  it("does not fence other callers' writes, other stores or subscribers", async () => {
     await using scene = await openDefaultStores()
     const [[store], [node]] = [scene.stores, scene.cluster.nodes]
-    const [revoked, notified, settled] = [deferred(), deferred<string>(), deferred()]
+    const [revoked, notified] = [deferred(), deferred<string>()]
     const outsider = revoked.promise.then(() => outcome(store.increment('n')))
 
-    const { results, later } = await store.lock('sale', async () => {
+    const results = await store.lock('sale', async () => {
       const onMessage = () => void outcome(store.put('seen', true)).then(notified.resolve)
       node?.pubsub('events').subscribe('sold', { onMessage })
       // Its update shares a queue with the outsider's.
@@ -99,13 +116,26 @@ describe('a lost lock', () => {
       node?.pubsub('events').broadcast('sold', 1)
 
       const elsewhere = outcome(node?.store({ name: 'other' }).put('n', 1) as Promise<unknown>)
-      const later = settled.promise.then(() => outcome(store.put('later', true)))
-      return { results: await Promise.all([slow, outsider, elsewhere, notified.promise]), later }
+      return Promise.all([slow, outsider, elsewhere, notified.promise])
+    })
+
+    expect(results).toEqual([LOST, 'written', 'written', 'written'])
+    expect(await store.get('n')).toBe(1)
+  })
+
+  it('does not fence the next run of a job that takes it again', async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const settled = deferred()
+
+    const { next } = await store.lock('sale', async () => {
+      await revoke(store, 'sale')
+      await outcome(store.put('n', 1))
+      return { next: settled.promise.then(() => outcome(store.lock('sale', () => store.put('n', 2)))) }
     })
     settled.resolve()
 
-    expect([...results, await later]).toEqual([LOST, 'written', 'written', 'written', 'written'])
-    expect(await store.get('n')).toBe(1)
+    expect(await next).toBe('written')
   })
 
   it('does not fence the code that has acquired it as a handle', async () => {
@@ -138,12 +168,105 @@ describe("a singleton's writes", () => {
   })
 })
 
+describe('a singleton that is closed during a round', () => {
+  const FORMS = {
+    function: (store: Store, name: string, work: () => Promise<unknown>) => store.lock(name, work),
+    async handle(store: Store, name: string, work: () => Promise<unknown>) {
+      await using _ = await store.lock(name)
+      await work()
+    },
+  }
+
+  it.for(['function', 'handle'] as const)("keeps its role until the round's locks end (%s)", WAIT, async (form) => {
+    await using scene = await openDefaultStores()
+    const [store, other] = scene.stores
+    const [charging, charged, round, successor] = [deferred(), deferred(), deferred<string>(), deferred<unknown>()]
+    const chargeAll = async () => {
+      for (const id of ['1', '2']) {
+        await FORMS[form](store, id, async () => {
+          charging.resolve()
+          await charged.promise
+          await store.increment('paid')
+        })
+      }
+    }
+    const singleton = store.singleton('cron', () => void outcome(chargeAll()).then(round.resolve))
+    await charging.promise
+    other.singleton('cron', () => other.get('paid', { consistent: true }).then(successor.resolve))
+
+    const closed = singleton.close()
+    await expect.poll(() => singleton.isRunning).toBe(false)
+    charged.resolve()
+    await closed
+
+    expect([await round.promise, await successor.promise]).toEqual(['written', 2])
+  })
+
+  it('does not fence a lock that the round requests after the handover', WAIT, async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const [closed, round] = [deferred(), deferred<string>()]
+    const charge = () => outcome(store.lock('invoice', () => store.put('paid', true)))
+    const singleton = store.singleton('cron', () => void closed.promise.then(charge).then(round.resolve))
+    await expect.poll(() => singleton.isRunning, WAIT).toBe(true)
+
+    await singleton.close().then(closed.resolve)
+
+    expect(await round.promise).toBe('written')
+  })
+
+  it('can close itself from inside a lock', WAIT, async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const round = deferred<string>()
+    const finish = (): Promise<unknown> => singleton.close().then(() => store.put('done', true))
+    const singleton = store.singleton('cron', () => void outcome(store.lock('last', finish)).then(round.resolve))
+
+    expect(await round.promise).toBe('written')
+  })
+})
+
+describeEveryEngine("a service's writes to its store", (open) => {
+  it.for([false, true])('fail once its role is lost (long polls: %s)', WAIT, async (longPolls) => {
+    await using scene = await open()
+    const [store] = scene.stores
+    const [called, revoked, timer, handler] = [deferred<string>(), deferred(), deferred<string>(), deferred<string>()]
+    const writeLater = () => revoked.promise.then(() => outcome(store.put('price', 2)))
+    const service = store.service('prices', () => {
+      void writeLater().then(timer.resolve)
+      const handleCall = async () => {
+        called.resolve(await outcome(store.put('price', 1)))
+        handler.resolve(await writeLater())
+      }
+      return { handleCall, longPolls }
+    })
+    await expect.poll(() => service.isRunning, WAIT).toBe(true)
+    const stop = new AbortController()
+    scene.cluster.nodes[0]
+      ?.service('prices')
+      .call(null, { signal: stop.signal })
+      .catch(() => {})
+    expect(await called.promise).toBe('written')
+    stop.abort()
+
+    await revoke(store, 'service prices')
+    revoked.resolve()
+
+    expect([await timer.promise, await handler.promise]).toEqual([LOST, LOST])
+  })
+})
+
 describe('a holder that resumes after its roles have passed on', () => {
-  type Held = { leader: { isSelf: boolean }; singleton: { isRunning: boolean }; signals: AbortSignal[] }
+  type Held = Record<'singleton' | 'service', { isRunning: boolean }> & {
+    leader: { isSelf: boolean }
+    signals: AbortSignal[]
+  }
 
   it.for<[string, (held: Held) => boolean]>([
     ['leader.isSelf', ({ leader }) => leader.isSelf],
     ['singleton.isRunning', ({ singleton }) => singleton.isRunning],
+    ['service.isRunning', ({ service }) => service.isRunning],
+    ["a service's signal", ({ signals }) => !signals[2]?.aborted],
     ["a lock's signal", ({ signals }) => !signals[0]?.aborted],
     ["a singleton's signal", ({ signals }) => !signals[1]?.aborted],
   ])('learns that from %s before any timer has fired', WAIT, async ([, holds]) => {
@@ -154,7 +277,15 @@ describe('a holder that resumes after its roles have passed on', () => {
     await using lock = await store.lock('job')
     const started = deferred<LockHandle>()
     const [leader, singleton] = [store.leader('billing'), store.singleton('cron', started.resolve)]
-    const held = { leader, singleton, signals: [lock.signal, (await started.promise).signal] }
+    const serving = deferred<LockHandle>()
+    const service = store.service('prices', (_, context) => {
+      serving.resolve(context)
+      return { handleCall: () => null }
+    })
+    const signals = [lock, await started.promise, await serving.promise].map(({ signal }) => signal)
+    // A service that is still starting keeps its role through a pause.
+    await paused.service('prices').call(null, WAIT)
+    const held = { leader, singleton, service, signals }
     await expect.poll(() => leader.isSelf && holds(held), WAIT).toBe(true)
 
     // A paused node's timers wait, as they do until a resumed process returns to its event loop.
