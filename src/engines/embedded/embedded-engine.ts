@@ -138,7 +138,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const replica = createReplica(context, reader)
     this.#replica = replica
     const standInClosed = standInsOf(host).abort(context.name)
-    this.#standIns = new StandInRequests(context, replica, isStandIn)
+    this.#standIns = new StandInRequests(context, replica)
     this.#admission = new Admission(context, reader)
     this.#changes = new ChangeQueue((change) => observer.change?.(change))
 
@@ -148,6 +148,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#channel = new PeerChannel(context, replica, {
       handle: (event) => this.#handle(event),
       checkLock: () => this.#storage?.checkLock(),
+      connected: () => this.#handle((now) => this.#standIns.update(now)),
       wasPaused: () => this.#pauses.wasRecentlyPaused(context.clock.now()),
       received: (peer, message) => this.#receive(peer, message),
       noticeReceived: (peer, kind, notice) =>
@@ -402,7 +403,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       this.#replica.resign()
       this.#standIns.update(now)
     })
-    return this.#waiters.until(() => !this.#replica.isHandingOver && this.#standIns.heirs.length === 0)
+    return this.#waiters.until(() => !this.#replica.isHandingOver && !this.#standIns.awaitsHeir)
   }
 
   /** Opens the directory, if any, once the node has found no incompatible peer, and its stand-in has closed. */

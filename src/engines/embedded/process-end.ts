@@ -3,8 +3,8 @@
 import { systemClock } from '../../base/clock.ts'
 
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const
-/** How long a signal can be delayed if the application has no handler for it. */
-const RESIGN_TIMEOUT_MS = 1000
+/** How long a signal can be delayed if the application has no handler for it. Docker kills after 10 s. */
+const RESIGN_TIMEOUT_MS = 5000
 
 /** A store that is open. */
 export interface ExitingStore {

@@ -1,30 +1,37 @@
+import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
+import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { VoterReplica } from './replication/raft/voter-replica.ts'
 import { standInsOf } from './stand-ins.ts'
 
-/** Decides when a store asks other nodes to stand in for it, and when it dismisses them: see `stand-ins.ts`. */
+/** Three copies survive the loss of any one. */
+const WANTED_COPIES = 3
+
+/** Decides when a store asks other nodes to stand in for it: see `stand-ins.ts`. */
 export class StandInRequests {
-  /** The process is ending. A store that the application merely closes needs no stand-in. */
+  /** The process is ending. A store that the application merely closes needs no heir. */
   isNodeLeaving = false
   readonly #context: EngineContext
   readonly #replica: VoterReplica
-  readonly #isStandIn: boolean
-  #askedAt = Number.NEGATIVE_INFINITY
-  #hasDismissed = false
+  #searchedAt = Number.NEGATIVE_INFINITY
 
-  constructor(context: EngineContext, replica: VoterReplica, isStandIn: boolean) {
+  constructor(context: EngineContext, replica: VoterReplica) {
     this.#context = context
     this.#replica = replica
-    this.#isStandIn = isStandIn
   }
 
-  /** The other instances of this program, if this node is leaving and none of them can take its vote yet. */
-  get heirs(): string[] {
-    const replica = this.#replica
-    if (!this.isNodeLeaving || !this.#applies || !replica.hasVote || replica.table.size === 0) return []
-    if (replica.successors.length > 0) return []
-    return internalsOf(this.#context.host).siblings.filter((name) => !replica.isConnected(name))
+  /** Whether this node is leaving, and only a stand-in could take its vote. */
+  get awaitsHeir(): boolean {
+    const { hasVote, successors, table } = this.#replica
+    return (
+      this.isNodeLeaving &&
+      this.#applies &&
+      hasVote &&
+      table.size > 0 &&
+      successors.length === 0 &&
+      this.#absent.length > 0
+    )
   }
 
   /** With `members` or `loader`, the application has said which nodes keep the store. */
@@ -33,22 +40,45 @@ export class StandInRequests {
     return durable && (cache ?? loader ?? members) === undefined && this.#replica.split === undefined
   }
 
-  /** Call it on every regular tick, and when the node starts to leave. */
+  /** The other instances of this program that have no replica. Every voter lists them in the same order. */
+  get #absent(): string[] {
+    return internalsOf(this.#context.host)
+      .siblings.filter((name) => !this.#replica.isConnected(name))
+      .sort()
+  }
+
+  /** Call it on every regular tick, when a node connects, and when this one starts to leave. */
   update(now: number): void {
     const replica = this.#replica
-    const { host, name, options } = this.#context
-    if (!this.#applies || now - this.#askedAt < options.heartbeat) return
+    const { host, options } = this.#context
+    if (!this.#applies) return
+    const standIns = standInsOf(host)
+    if (this.awaitsHeir) return standIns.ask(this.#absent.slice(0, WANTED_COPIES), this.#context, 'leaving')
 
-    const { heirs } = this
-    const lacksVoters = replica.storeId !== undefined && !replica.isSearching && replica.needsVotes
-    if (heirs.length > 0 || (lacksVoters && !replica.copy.isLeaving)) {
-      const others = heirs.length > 0 ? heirs : host.nodes().filter((peer) => !replica.isConnected(peer))
-      standInsOf(host).ask(others, this.#context, heirs.length > 0)
-      this.#askedAt = now
-      this.#hasDismissed = false
-    } else if (!this.#hasDismissed && !this.#isStandIn && replica.ready && replica.hasVote && !replica.copy.isLeaving) {
-      standInsOf(host).dismiss(replica.nodes, name)
-      this.#hasDismissed = true
+    if (replica.hasVote && replica.knownLeader !== undefined) {
+      const missing = WANTED_COPIES - replica.successors.length - Number(!replica.copy.isLeaving)
+      if (missing > 0)
+        standIns.ask(this.#absent.filter((name) => this.#isElsewhere(name)).slice(0, missing), this.#context, 'spare')
+    } else if (
+      !replica.isSearching &&
+      !replica.copy.isLeaving &&
+      replica.needsVotes &&
+      now - this.#searchedAt >= options.heartbeat
+    ) {
+      this.#searchedAt = now
+      standIns.ask(
+        host.nodes().filter((name) => !replica.isConnected(name)),
+        this.#context,
+        'data',
+      )
     }
+  }
+
+  /** A process on this system can inherit this node's directory instead. */
+  #isElsewhere(name: string): boolean {
+    return (
+      processState(internalsOf(this.#context.host).linkTo(atom(name))?.featureValue(PROCESS_FEATURE) ?? '') ===
+      undefined
+    )
   }
 }

@@ -1,9 +1,11 @@
 // An application may open a store only when a request needs it. After a deploy or a restart, no running process may then
 // have it open. A *stand-in* is a replica that a node runs meanwhile, at a peer's request, so that the data is neither lost
-// with the last old container nor locked up in a directory. The messages go to the process `tsunagi_stand_ins`:
+// with the last old container nor locked up in a directory. A request goes to the process `tsunagi_stand_ins`:
 //
-//     {open, Store, Heartbeat, Lease, Data}   `Data` is `leaving`, or the sender's `fingerprintData` if it lacks a quorum
-//     {close, Store}                          the sender's application has the store open, and it works
+//     {Store, Heartbeat, Lease, Need}
+//
+// `Need` is `spare` or `leaving`, or else the sender's `fingerprintData`: see {@link Need}.
+import type { Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { wallClock } from '../../base/timers.ts'
@@ -11,21 +13,40 @@ import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
+import type { ReadinessSource } from '../../node/readiness.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { FUNCTION_PREFIX } from '../../store/engine/function-keys.ts'
 import type { StorePlacements } from '../../store/engine/placement.ts'
 import { fingerprintData } from './founding/data-fingerprints.ts'
 
 const STAND_INS = atom('tsunagi_stand_ins')
-const [OPEN, CLOSE, LEAVING] = [atom('open'), atom('close'), atom('leaving')]
 const MAX_STAND_INS = 1000
+/** A node that is asked this soon after its start is part of a rollout, which must not continue before it has the data. */
+const STARTUP_MS = 10_000
+
+/**
+ * - `spare`: the store has too few copies.
+ * - `leaving`: its last one is about to go.
+ * - `data`: it has no quorum, or cannot be founded, so the nodes that have a directory for it should open that.
+ */
+type Need = 'spare' | 'leaving' | 'data'
 
 /** An engine without a store. */
 export interface StandIn {
+  readonly hasCaughtUp: boolean
   /** Gives its vote to another node first. */
   close(): Promise<void>
   /** Frees the store's name at once, and resolves when its directory is free too. */
   abort(): Promise<void>
+}
+
+/** A request that this node has accepted. */
+interface Duty {
+  /** Gives the application time to open the store itself, as it normally does at startup. */
+  readonly timer: Timer
+  standIn?: StandIn
+  /** The node is unready while this peer is connected, and the stand-in has not caught up. */
+  readonly awaitedBy: string | undefined
 }
 
 const services = new WeakMap<LocalNode, StandIns>()
@@ -36,19 +57,30 @@ export function standInsOf(host: LocalNode): StandIns {
 }
 
 /** Runs the stand-ins that peers ask for, and sends such requests. */
-export class StandIns {
+export class StandIns implements ReadinessSource {
+  readonly description = "a copy of another node's store"
+  readonly needsQuorum = false
   readonly #host: LocalNode
   readonly #process: ServiceProcess
-  readonly #running = new Map<string, StandIn>()
+  readonly #duties = new Map<string, Duty>()
+  readonly #startedAt: number
   #provider: { readonly placements: StorePlacements; open(context: EngineContext): StandIn } | undefined
 
   constructor(host: LocalNode) {
     const internals = internalsOf(host)
     this.#host = host
+    this.#startedAt = internals.clock.now()
     this.#process = internals.serve(STAND_INS.name, {}, (message, peer) => {
       if (peer !== undefined && internals.clusters.isMember(peer.name) && isTuple(message))
         this.#receive(peer.name, ...message)
     })
+  }
+
+  get hasCaughtUp(): boolean {
+    const { clusters } = internalsOf(this.#host)
+    return [...this.#duties.values()].every(
+      ({ awaitedBy, standIn }) => awaitedBy === undefined || !clusters.isMember(awaitedBy) || standIn?.hasCaughtUp,
+    )
   }
 
   /** Lets this node stand in from now on. */
@@ -56,62 +88,66 @@ export class StandIns {
     this.#provider = { placements, open }
     internalsOf(this.#host).closeFirst(async () => {
       this.#provider = undefined
-      await Promise.all(Array.from(this.#running.values(), (standIn) => standIn.close()))
+      for (const { timer } of this.#duties.values()) timer.cancel()
+      await Promise.all(Array.from(this.#duties.values(), ({ standIn }) => standIn?.close()))
     })
   }
 
   /** Makes way for the application's own store. See {@link StandIn.abort}. */
   abort(store: string): Promise<void> | undefined {
-    const standIn = this.#running.get(store)
-    this.#running.delete(store)
+    const { standIn, timer } = this.#duties.get(store) ?? {}
+    this.#duties.delete(store)
+    timer?.cancel()
     return standIn?.abort()
   }
 
-  /** Asks peers to take the store from a leaving node, or else to open the directories that they have for it. */
-  ask(peers: readonly string[], { name, options }: EngineContext, isLeaving: boolean): void {
+  ask(peers: readonly string[], { name, options }: EngineContext, need: Need): void {
     // Other nodes cannot know where their application would put a store that has its own `directory`.
     if (peers.length === 0 || this.#provider?.placements.ownOptions(name).length !== 0) return
-    const data = isLeaving ? LEAVING : readFingerprints(options.directory as string)
-    this.#send(peers, tuple(OPEN, name, options.heartbeat, options.lease, data))
+    const term = need === 'data' ? readFingerprints(options.directory as string) : atom(need)
+    this.#send(peers, tuple(name, options.heartbeat, options.lease, term))
   }
 
-  dismiss(peers: readonly string[], store: string): void {
-    this.#send(peers, tuple(CLOSE, store))
-  }
+  #receive(peer: string, ...[store, heartbeat, lease, need]: readonly Term[]): void {
+    const { clock, readiness } = internalsOf(this.#host)
+    if (typeof store !== 'string' || typeof heartbeat !== 'number' || typeof lease !== 'number') return
+    const open = (): void => this.#open(peer, store, { heartbeat, lease })
 
-  #receive(peer: string, ...[kind, store, heartbeat, lease, data]: readonly Term[]): void {
-    if (typeof store !== 'string') return
-    const running = this.#running.get(store)
-    if (kind === CLOSE)
-      void running?.close().then(() => this.#running.get(store) === running && this.#running.delete(store))
-    if (kind !== OPEN || running !== undefined || this.#running.size >= MAX_STAND_INS) return
-
-    try {
-      this.#open(peer, store, { heartbeat, lease } as { heartbeat: number; lease: number }, data)
-    } catch (error) {
-      // The peer asks again with every heartbeat, and logs the outcome.
-      internalsOf(this.#host).logger.debug(
-        { store, err: error },
-        `cannot stand in for store ${store}: ${errorMessage(error)}`,
-      )
+    if (!this.#duties.has(store)) {
+      if (this.#duties.size >= MAX_STAND_INS || !this.#canHelp(store, need)) return
+      const awaitedBy = need === atom('spare') && clock.now() - this.#startedAt < STARTUP_MS ? peer : undefined
+      this.#duties.set(store, { timer: clock.after(heartbeat, open), awaitedBy })
+      if (awaitedBy !== undefined) readiness.add(this)
     }
+    if (need === atom('leaving')) open()
   }
 
-  #open(peer: string, name: string, timing: { heartbeat: number; lease: number }, data: Term): void {
-    const { clock, logger, shutdown, terms } = internalsOf(this.#host)
-    const { open, placements } = this.#provider ?? {}
-    const { directory } = placements?.locate(name, []) ?? {}
-    if (open === undefined || directory === undefined || shutdown.hasReached('intake')) return
-    if (Array.isArray(data) && fingerprintData(directory).every((fingerprint) => data.includes(fingerprint))) return
+  #canHelp(store: string, need: Term): boolean {
+    const { directory } = this.#provider?.placements.locate(store, []) ?? {}
+    if (directory === undefined || this.#host.whereis(`${store}.mesh`) !== undefined) return false
+    return !Array.isArray(need) || readFingerprints(directory).some((fingerprint) => !need.includes(fingerprint))
+  }
 
-    const options = placements?.assumeOptions(name, timing)
-    if (options === undefined) return
-    const context = { name, host: this.#host, clock, wallClock, logger, terms, options, observer: {} }
-    this.#running.set(name, open({ ...context, guarded: FUNCTION_PREFIX, admit: refuseFunction }))
-    logger.info(
-      { store: name, node: peer },
-      `store ${name} is not open here, but this node keeps a copy at the request of ${peer}`,
-    )
+  #open(peer: string, name: string, timing: { heartbeat: number; lease: number }): void {
+    const { clock, logger, shutdown, terms } = internalsOf(this.#host)
+    const duty = this.#duties.get(name)
+    if (duty === undefined || duty.standIn !== undefined) return
+    // The new engine would otherwise abort this duty.
+    void this.abort(name)
+    try {
+      const options = shutdown.hasReached('intake') ? undefined : this.#provider?.placements.assumeOptions(name, timing)
+      if (options === undefined || this.#provider === undefined) return
+      const context = { name, host: this.#host, clock, wallClock, logger, terms, options, observer: {} }
+      const standIn = this.#provider.open({ ...context, guarded: FUNCTION_PREFIX, admit: refuseFunction })
+      this.#duties.set(name, { ...duty, standIn })
+      logger.info(
+        { store: name, node: peer },
+        `store ${name} is not open here, but this node keeps a copy at the request of ${peer}`,
+      )
+    } catch (error) {
+      // The peer keeps asking, and logs the outcome.
+      logger.debug({ store: name, err: error }, `cannot stand in for store ${name}: ${errorMessage(error)}`)
+    }
   }
 
   #send(peers: readonly string[], message: Term): void {

@@ -51,7 +51,8 @@ export class StoreFounder implements Founder {
   }
 
   get isCandidate(): boolean {
-    return !this.#host.isStandIn && this.#replica.isCandidate && this.#startProblem === undefined
+    const mayFound = !this.#host.isStandIn || this.#replica.lastEntry.sequence > 0
+    return mayFound && this.#replica.isCandidate && this.#startProblem === undefined
   }
 
   get obstacle(): string | undefined {

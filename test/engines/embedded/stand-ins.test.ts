@@ -1,7 +1,9 @@
+/** @module-tag isolated */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import * as osProcess from '../../../src/base/os-process.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -44,18 +46,40 @@ describe('a store that is opened on first use', () => {
     expect(await node.store().increment('count')).toBe(1)
   })
 
-  it('is kept by its stand-ins only until an application opens it', async () => {
-    const old = await start(1)
-    await old.store().put('order', 'paid')
-    const a = await start(2, [old])
-    const b = await start(3, [old, a])
-    await old.leave()
-    expect([a, b].map(standsIn)).toEqual([true, true])
+  it('survives if all of its holders leave at once', async () => {
+    const old: TsunagiNode[] = []
+    for (const machine of [1, 2, 3]) {
+      old.push(await start(machine, old))
+      await old.at(-1)?.store().put('order', 'paid', { timeout: 30_000 })
+    }
+    const next = await start(4, old)
+    await Promise.all(old.map((node) => node.leave()))
+    expect(await next.store().get('order', { consistent: true, timeout: 30_000 })).toBe('paid')
+  })
 
-    expect(await a.store().get('order', { consistent: true })).toBe('paid')
-    await vi.waitFor(() => expect(standsIn(b)).toBe(false), 20_000)
-    await b.close()
-    await a.store().put('order', 'shipped')
+  it('is on up to three machines before they turn ready, and so survives a crash of its only user', async () => {
+    using _elsewhere = vi.spyOn(osProcess, 'processState').mockReturnValue(undefined)
+    const nodes = [await start(1)]
+    await nodes[0].store().put('order', 'paid')
+    for (const machine of [2, 3]) {
+      const node = await start(machine, nodes)
+      await vi.waitFor(() => expect(node.unreadyReason()).toContain("a copy of another node's store"), 20_000)
+      await vi.waitFor(() => expect(node.isReady()).toBe(true), 20_000)
+      nodes.push(node)
+    }
+    expect(nodes.map(standsIn)).toEqual([false, true, true])
+
+    await nodes[0].close()
+    expect(await nodes[1].store().get('order', { consistent: true, timeout: 30_000 })).toBe('paid')
+  })
+
+  it('is found in the directory of a node that has not opened it', async () => {
+    const first = await start(1)
+    await first.store().put('order', 'paid')
+    await first.leave()
+
+    const empty = await start(2, [await start(1)])
+    expect(await empty.store().get('order', { consistent: true, timeout: 30_000 })).toBe('paid')
   })
 
   it('gets its quorum from a node that has the vote, but has not opened the store', async () => {
