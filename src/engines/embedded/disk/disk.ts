@@ -259,9 +259,9 @@ export class Disk {
       await this.#deleteReplaced()
     }
 
-    // An heir must keep the marks of the directory that it takes over, and saves its metadata before it empties that.
-    const isMarkDue = lastMeta !== undefined || this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES
-    if (committed !== undefined && committed.sequence > 0 && isMarkDue) {
+    // An heir must keep the marks of the log that it saves with its metadata. A mark before any entry would look like a gap.
+    const mayInherit = lastMeta !== undefined && saves.some(({ entries }) => entries.length > 0)
+    if (committed?.sequence && (mayInherit || this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES)) {
       records.push(commitMark(committed))
       this.#bytesSinceCommitMark = 0
     }

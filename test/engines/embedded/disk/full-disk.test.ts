@@ -153,13 +153,14 @@ describeDisk('a small volume', () => {
     await store.put('k0', value)
   })
 
-  it('does not limit a node with a larger one, and is used again when the data fits', async () => {
+  it('does not limit a quorum with larger ones, and is used again when the data fits', async () => {
     using small = new SmallDisk(1024)
-    using large = new SmallDisk(16_384)
+    using large = new SmallDisk(32_768)
     await using cluster = await Cluster.create()
     const store = (await cluster.join('a')).store({ directory: small.path })
     await store.ready(WAIT)
-    await (await cluster.join('b')).store({ directory: large.path }).ready({ ...WAIT, nodes: 1 })
+    for (const name of ['b', 'c'])
+      await (await cluster.join(name)).store({ directory: join(large.path, name) }).ready(WAIT)
     for (const key of keys(100)) await store.put(key, value)
     expect(store.status).toMatchObject({ role: 'follower', failure: { code: 'ERR_STORE_DISK' } })
     await store.deleteMany(keys(90))

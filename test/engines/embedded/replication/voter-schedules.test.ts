@@ -44,10 +44,6 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
     expect(checkVoters({ seed: 1_003_580 }).inherited).toBeGreaterThan(0)
   })
 
-  it('apply nothing on the strength of a copy that was lost during a freeze', () => {
-    expect(checkVoters({ seed: 1_007_177 }).expired).toBeGreaterThan(0)
-  })
-
   it('keep the writes of a store that was recovered from a copy which had just yielded', () => {
     expect(checkVoters({ seed: 1_007_509, splits: true }).recovered).toBeGreaterThan(0)
   })

@@ -432,7 +432,8 @@ export class StoreSimulation {
       process.saving = false
       if (!process.alive) return
       for (const save of saves) this.#write(process, save)
-      if (saves.some(({ meta }) => meta)) process.disk?.markCommitted(committed)
+      if (saves.some(({ meta }) => meta) && saves.some(({ entries }) => entries.length > 0))
+        process.disk?.markCommitted(committed)
       if (process.diskFailed) return
       // A repair may have replaced the queue while this write was pending.
       process.saves = process.saves.filter((save) => !saves.includes(save))

@@ -168,6 +168,16 @@ it.each([
   expect(a.replica.hasVote).toBe(hasVote)
 })
 
+it.each([
+  [false, 4],
+  [true, 2],
+])('a voter applies an entry on the strength of its own copy, unless it has lost that (%s)', (hasLost, applied) => {
+  const a = startVoter()
+  if (hasLost) a.replica.loseCopy()
+  a.receive('b', append('1b', '1b:3', { entries: entries('1b:4'), commitIndex: 2, commitIfStored: 4 }))
+  expect(a.replica.table.lastApplied.sequence).toBe(applied)
+})
+
 describe("a clone of a running node's directory", () => {
   it('gives up its vote to that node', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
