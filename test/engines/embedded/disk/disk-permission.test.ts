@@ -52,7 +52,8 @@ describe('under the permission model, a store with a directory', () => {
     writeFileSync(join(directory, log as string), Buffer.alloc(64, 1), { flag: 'r+' })
 
     expect(await save(directory, WRITABLE)).toMatch(/^ERR_ACCESS_DENIED .*without --permission/)
-    expect(await save(directory, [])).toBe('saved')
+    // The repair works now, but a damaged copy has no vote.
+    expect(await save(directory, [])).toContain('tsunagi store recover')
   })
 
   it('does not suggest that remedy if a flag is missing', async () => {
