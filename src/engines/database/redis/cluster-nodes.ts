@@ -3,6 +3,7 @@
 //     ID IP:PORT@BUS[,HOSTNAME] FLAG,FLAG PRIMARY-ID ... [SLOT-<-SOURCE-ID]
 
 import { type Client, isErrorReply, type RedisAddress } from './client.ts'
+import type { ReplicaVerdict } from './replicas.ts'
 
 /** Another server of a cluster. */
 export interface ClusterNode extends RedisAddress {
@@ -12,8 +13,8 @@ export interface ClusterNode extends RedisAddress {
 
 /** The servers that the cluster has not declared dead. */
 export interface LiveNodes {
-  /** The number of the asked primary's own replicas. */
-  readonly replicas: number
+  /** The verdict on the asked primary's own replicas. */
+  readonly replicas: ReplicaVerdict
   /** The servers of each other shard, primary first. A new shard is listed even before it has any slots. */
   readonly otherShards: readonly (readonly ClusterNode[])[]
   /** The slots that the asked server was importing from a primary that has died since. */
@@ -42,7 +43,16 @@ export async function readLiveNodes(server: Client): Promise<LiveNodes | undefin
   const failed = nodes.filter(({ flags }) => flags.includes('fail')).map(({ id }) => id)
   const imports = [...String(reply).matchAll(/\[(\d+)-<-(\w+)\]/g)]
   const abandonedSlots = imports.flatMap(([, slot, source = '']) => (failed.includes(source) ? Number(slot) : []))
-  return { replicas: serversOf(ownShard).length, otherShards: others.map(serversOf), abandonedSlots }
+
+  // A replacement can have the address of the dead server that the cluster still remembers.
+  const inUse = live.flatMap(addressesOf)
+  const failedAddresses = nodes.filter(({ id }) => failed.includes(id)).flatMap(addressesOf)
+  const replicas = { live: serversOf(ownShard).length, dead: failedAddresses.filter((it) => !inUse.includes(it)) }
+  return { replicas, otherShards: others.map(serversOf), abandonedSlots }
+}
+
+function addressesOf({ host, hostname, port }: ClusterNode): string[] {
+  return [host, hostname].filter(Boolean).map((name) => `${name}:${port}`)
 }
 
 /** A shard is identified by the ID of its primary. */

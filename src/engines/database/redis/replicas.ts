@@ -14,6 +14,14 @@ const MAX_LAG_SECONDS = 1
 /** The replies of a host or an ACL that does not offer `WAIT`. */
 const REJECTED = /^(NOPERM|ERR unknown command|ERR .*(not (allowed|available|supported)|unsupported|disabled))/i
 
+/** What the Sentinels or the cluster's majority say about a primary's replicas. They may not know all of them. */
+export interface ReplicaVerdict {
+  /** The number of replicas that they have not declared dead. */
+  readonly live: number
+  /** The replicas that they have declared dead, as `host:port`. */
+  readonly dead: readonly string[]
+}
+
 /**
  * Confirms one connection's requests with the primary's replicas.
  *
@@ -24,26 +32,25 @@ export class RedisReplicas {
   readonly #client: Client
   readonly #context: ConnectContext
   readonly #wait: () => Promise<void>
-  readonly #live: number
+  readonly #verdict: ReplicaVerdict
   /** A replica that is still receiving its first copy of the data is left out, or it could hold up writes for minutes. */
-  #required: number
+  #required = 0
   #isWaitRejected = false
 
   /**
-   * @param live the number of replicas that most Sentinels or the cluster's majority have not declared dead, if known
+   * @param verdict undefined without Sentinel or a cluster, or if they may not be asked
    * @param info the primary's reply to `INFO`
    * @param touch sends a write that changes nothing. `WAIT` would return at once on a connection that has only read
    */
   constructor(
     client: Client,
     context: ConnectContext,
-    { live, info }: { readonly live: number | undefined; readonly info: string },
+    { verdict, info }: { readonly verdict: ReplicaVerdict | undefined; readonly info: string },
     touch: () => Promise<unknown>,
   ) {
     this.#client = client
     this.#context = context
-    this.#live = live ?? 0
-    this.#required = live === undefined ? readReplicas(info).online : 0
+    this.#verdict = verdict ?? { live: 0, dead: [] }
     this.update(info)
     // The requests that are sent during one `WAIT` share the next, so that waits never pile up behind a dead replica.
     this.#wait = coalesce(() => this.#touchAndWait(touch))
@@ -60,8 +67,12 @@ export class RedisReplicas {
 
   /** Starts to wait for the replicas that have joined. @param info the reply to `INFO replication`, if it lists any */
   update(info: string): void {
-    const { syncing, current } = readReplicas(info)
-    this.#required = Math.max(this.#required, this.#live - syncing, current)
+    const { live, dead } = this.#verdict
+    const { syncing, online } = readReplicas(info)
+    // A silent replica may be about to take over, even one that Sentinel does not list. Only a verdict on that very
+    // server excuses it, and only until it responds again.
+    const awaited = online.filter(({ address, isResponding }) => isResponding || !dead.includes(address))
+    this.#required = Math.max(this.#required, live - syncing, awaited.length)
   }
 
   async #touchAndWait(touch: () => Promise<unknown>): Promise<void> {
@@ -87,12 +98,21 @@ export class RedisReplicas {
   }
 }
 
-/** Counts the replicas that a primary lists: those without its data yet, those with it, and those that also respond. */
-function readReplicas(info: string): { syncing: number; online: number; current: number } {
+/** A replica that has the primary's data, and is still connected as far as the primary knows. */
+interface OnlineReplica {
+  readonly address: string
+  readonly isResponding: boolean
+}
+
+/** Reads the replicas that a primary lists. Those that lack its data so far are only counted. */
+function readReplicas(info: string): { syncing: number; online: OnlineReplica[] } {
   const primaryOffset = Number(/^master_repl_offset:(\d+)/m.exec(info)?.[1])
-  const all = [...info.matchAll(/^slave\d+:.*\bstate=(\w+),offset=(\d+),lag=(\d+)/gm)]
+  const all = [...info.matchAll(/^slave\d+:(?:ip=([^,]*),port=(\d+))?.*\bstate=(\w+),offset=(\d+),lag=(\d+)/gm)]
   // A replica is `online` as soon as the transfer ends, but reports no offset until it has loaded the data.
-  const online = all.filter(([, state, offset]) => state === 'online' && (offset !== '0' || primaryOffset === 0))
-  const current = online.filter(([, , , lag]) => Number(lag) <= MAX_LAG_SECONDS)
-  return { syncing: all.length - online.length, online: online.length, current: current.length }
+  const online = all.flatMap(([, host, port, state, offset, lag]) =>
+    state === 'online' && (offset !== '0' || primaryOffset === 0)
+      ? { address: `${host}:${port}`, isResponding: Number(lag) <= MAX_LAG_SECONDS }
+      : [],
+  )
+  return { syncing: all.length - online.length, online }
 }

@@ -9,6 +9,8 @@ import {
   type RedisAddress,
   type RedisClientOptions,
 } from './client.ts'
+import type { ReplicaVerdict } from './replicas.ts'
+import { combineViews, fieldOf, readView, type SentinelView } from './sentinel-replicas.ts'
 
 /** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
 const ANNOUNCEMENTS = ['+promoted-slave', '+switch-master']
@@ -20,21 +22,15 @@ const RETRY_DELAY_MS = 1000
 
 /** A Sentinel's answer. Each failover raises the configuration epoch. */
 interface Primary extends RedisAddress {
-  readonly replicas?: ReplicaCount | undefined
+  readonly replicas?: SentinelView | undefined
   readonly epoch: number
-}
-
-/** The number of replicas that one Sentinel knows, and how many of them it considers alive. */
-interface ReplicaCount {
-  readonly known: number
-  readonly live: number
 }
 
 /** Where the Sentinels have sent a node. */
 export interface FoundPrimary {
   readonly options: RedisClientOptions
-  /** The number of the primary's live replicas. Undefined if no Sentinel may be asked for them. */
-  readonly replicas: number | undefined
+  /** Undefined if no Sentinel may be asked for the replicas. */
+  readonly replicas: ReplicaVerdict | undefined
 }
 
 /**
@@ -79,34 +75,15 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
   const { host, port } = applyNatMap(newest, options)
   const tls = options.enableTLSForSentinelMode === false ? undefined : options.tls
   const agreeing = [...views.values()].filter((view) => view.host === newest.host && view.port === newest.port)
-  const counts = agreeing.flatMap(({ replicas }) => replicas ?? [])
-  return { options: { ...options, host, port, tls }, replicas: countLiveReplicas(counts, sentinels.length) }
-}
-
-/**
- * A Sentinel that is cut off together with the primary considers every replica dead, while the others promote one. A
- * replica therefore counts until half of all Sentinels have given it up, which leaves no majority for such a failover.
- */
-function countLiveReplicas(counts: readonly ReplicaCount[], sentinels: number): number | undefined {
-  if (counts.length === 0) return undefined
-  const ascending = counts.map(({ live }) => live).sort((a, b) => a - b)
-  return ascending[Math.ceil(sentinels / 2) - 1] ?? Math.max(...counts.map(({ known }) => known))
+  const opinions = agreeing.flatMap(({ replicas }) => replicas ?? [])
+  return { options: { ...options, host, port, tls }, replicas: combineViews(opinions, sentinels.length) }
 }
 
 /** Returns undefined if the Sentinel denies the command. */
-async function askForReplicas(sentinel: Client, name: string): Promise<ReplicaCount | undefined> {
-  const replicas = (await sentinel.call('sentinel', 'replicas', name).catch((error: unknown) => {
+async function askForReplicas(sentinel: Client, name: string): Promise<string[][] | undefined> {
+  return (await sentinel.call('sentinel', 'replicas', name).catch((error: unknown) => {
     if (!isErrorReply(error)) throw error
   })) as string[][] | undefined
-  // A failover lists the old primary as a replica at once, and as alive for another `down-after-milliseconds`. It has no
-  // `master-port` until it really replicates.
-  const isLive = (fields: string[]): boolean =>
-    !fieldOf(fields, 'flags').includes('s_down') && fieldOf(fields, 'master-port') !== '0'
-  return replicas && { known: replicas.length, live: replicas.filter(isLive).length }
-}
-
-function fieldOf(fields: readonly string[], name: string): string {
-  return fields[fields.indexOf(name) + 1] ?? ''
 }
 
 /** Reports one Sentinel's answers until the context's signal aborts. Settles with the first answer or failure. */
@@ -126,10 +103,11 @@ function followSentinel(
     subscriber.on('message', () => news.resolve())
     await subscriber.subscribe(...ANNOUNCEMENTS).catch(() => clock.after(RETRY_DELAY_MS, news.resolve))
 
-    const replicas = await askForReplicas(client, name)
+    const entries = await askForReplicas(client, name)
     // During a failover, only the second command has the new address. In this order, it is never older than the epoch.
     const fields = (await client.call('sentinel', 'master', name)) as string[]
     const [host, port] = (await client.call('sentinel', 'get-master-addr-by-name', name)) as [string, string]
+    const replicas = entries && readView(entries, fields)
     learn({ host, port: Number(port), epoch: Number(fieldOf(fields, 'config-epoch')), replicas })
     answered.resolve()
     await news.promise

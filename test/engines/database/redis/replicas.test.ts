@@ -108,6 +108,51 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
       expect(await nodes.stores[0].increment('n', 1, PATIENTLY)).toBe(1)
     })
 
+    it('counts a replica once, although a Sentinel lists it by name and by address', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      const config = [
+        'resolve-hostnames yes',
+        'announce-hostnames yes',
+        `monitor shop 127.0.0.1 ${primary.port} 1`,
+        `known-replica shop localhost ${replica.port}`,
+      ]
+      await using sentinel = await RedisServer.start({
+        program,
+        sentinel: config.map((line) => `sentinel ${line}\n`).join(''),
+      })
+      await sentinel.waitFor(/(master-link-status\sok.*){2}/s, 'sentinel', 'replicas', 'shop')
+      const client = { name: 'shop', sentinels: [{ host: sentinel.host, port: sentinel.port }] }
+      await using nodes = await readyStores([redis('redis://shop', { client })], SHOP)
+
+      expect(await nodes.stores[0].increment('n')).toBe(1)
+    })
+
+    it('waits for a silent replica that Sentinel hides, but not for one that it has declared dead', async () => {
+      await using primary = await start()
+      await using listed = await primary.replica()
+      await using hidden = await primary.replica()
+      await hidden.command('config', 'set', 'replica-announced', 'no')
+      const config = `sentinel monitor shop 127.0.0.1 ${primary.port} 2\nsentinel down-after-milliseconds shop 1500\n`
+      await using sentinel = await RedisServer.start({ program, sentinel: config })
+      await sentinel.waitFor(/num-slaves\s2/, 'sentinel', 'master', 'shop')
+      const askForReplicas = () => sentinel.command('sentinel', 'replicas', 'shop')
+      await expect.poll(askForReplicas, EVENTUALLY).not.toContain(`:${hidden.port}`)
+      const client = { name: 'shop', sentinels: [{ host: sentinel.host, port: sentinel.port }] }
+      await using nodes = await readyStores([redis('redis://shop', { client })], SHOP)
+      const [store] = nodes.stores
+
+      listed.freezeAll()
+      expect(await store.increment('n', 1, { timeout: 20_000 })).toBe(1)
+
+      hidden.freezeAll()
+      await primary.waitFor(new RegExp(`port=${hidden.port},.*lag=([3-9]|\\d\\d)`), 'info', 'replication')
+      await expectNoAnswers(store)
+
+      await hidden.resume()
+      expect(await store.increment('n', 1, PATIENTLY)).toBe(2)
+    })
+
     it('does not wait for the dead primary that a failover lists as a replica', async () => {
       await using primary = await start()
       await using _replica = await primary.replica()
