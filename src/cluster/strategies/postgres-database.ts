@@ -224,10 +224,12 @@ export async function readDatabase(
 }
 
 function environment(env: NodeJS.ProcessEnv): [string, string][] {
-  return Object.entries(ENVIRONMENT).flatMap(([name, variables]) => {
+  const settings = Object.entries(ENVIRONMENT).flatMap(([name, variables]): [string, string][] => {
     const value = variables.map((variable) => env[variable]).find(Boolean)
     return value === undefined ? [] : [[name, value]]
   })
+  // libpq still honors this deprecated variable, unless `sslmode` is set in another way.
+  return env.PGREQUIRESSL?.startsWith('1') ? [['sslmode', 'require'], ...settings] : settings
 }
 
 function take(settings: Settings, name: string): string | undefined {

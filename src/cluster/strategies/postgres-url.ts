@@ -7,7 +7,7 @@ import { isIPv6 } from 'node:net'
 import { TsunagiError } from '../../base/errors.ts'
 
 /** For these, an empty parameter selects libpq's default, and overrides the rest of the URL and the environment. */
-const RESETTABLE = ['host', 'hostaddr', 'port', 'dbname', 'user', 'password']
+const RESETTABLE = ['host', 'hostaddr', 'port', 'dbname', 'user', 'password', 'passfile', 'options']
 
 /**
  * Returns a URL's settings by their libpq names. A parameter replaces only the part of the same name, so hosts and ports
@@ -27,6 +27,8 @@ export function parseUrl(url: string): Map<string, string> {
   for (const parameter of query.split('&').filter(Boolean)) {
     const [name = '', value] = parameter.split(/=(.*)/s, 2).map(decode)
     if (value === undefined) throw invalidConnection(`a parameter has no "=". ${ENCODING_ADVICE}`)
+    // The server would take this for the startup message's own field, and so open another database than `dbname`.
+    if (name === 'database') throw invalidConnection('?database= is not supported: write ?dbname=, or use the path')
     if (value !== '' || RESETTABLE.includes(name)) settings.set(name === 'ssl' ? 'sslmode' : name, value)
   }
   return settings
@@ -45,6 +47,8 @@ export function splitHostAndPort(server: string): [host: string, port: string] {
 }
 
 function decode(text: string): string {
+  // A zero byte ends a field of the startup message, so the rest would become further settings.
+  if (text.includes('%00')) throw invalidConnection('it contains "%00"')
   try {
     return decodeURIComponent(text)
   } catch {

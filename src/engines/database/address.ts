@@ -10,6 +10,9 @@ export function serverAddress(url: unknown, schemes: readonly string[]): string 
   if (typeof url === 'string' && schemes.some((scheme) => url.startsWith(`${scheme}://`))) {
     return redactUrl(url).replace('***@', '').replace(/\?.*/s, '')
   }
+  if (url instanceof URL) {
+    throw new OptionError('url', undefined, 'a string', 'url: expected a string, not a URL object: pass url.href')
+  }
   const expected = `a URL that starts with ${schemes.map((scheme) => `${scheme}://`).join(' or ')}`
   throw new OptionError('url', undefined, expected, `url: expected ${expected}${url ? '' : ', but it is not set'}`)
 }

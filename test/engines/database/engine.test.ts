@@ -20,6 +20,11 @@ describe('the server engines', () => {
     expect(() => redis('redis://127.0.0.1', { db: 1 } as never)).toThrow(/db/)
   })
 
+  it('ask for a string if they get a URL object', () => {
+    expect(() => redis(new URL('redis://127.0.0.1') as never)).toThrow(/expected a string.*url\.href/)
+    expect(() => postgres(new URL('postgres://127.0.0.1') as never)).toThrow(/expected a string.*url\.href/)
+  })
+
   it('reject a Redis URL whose password is not percent-encoded, instead of retrying it forever', () => {
     for (const login of [':hunter/2', ':100%', 'shop:12/34', 'shop:#2']) {
       expect(() => redis(`redis://${login}@127.0.0.1`)).toThrow(/^url: expected a valid URL, with a [\w -]+ password$/)

@@ -16,11 +16,20 @@ const RAISED_IN_SCRIPT = /user_script:\d+|\bscript: /
 export const MIGRATION_ADVICE =
   "a store's slot is migrating. If the resharding was interrupted, run redis-cli --cluster fix"
 
-/** Adds advice to a refused login. A server that lacks `AUTH` or `HELLO` quotes their arguments, which are removed. */
-export function describeLoginError(error: Error): Error {
+const COLON_ADVICE =
+  "The URL's login has no colon, so it was sent as a password. For a user without a password, write " +
+  'redis://user:@host as a string, because a URL object drops the colon'
+
+/**
+ * Adds advice to a refused login. A server that lacks `AUTH` or `HELLO` quotes their arguments, which are removed.
+ *
+ * @param lacksColon whether the password is a URL's whole login, which may have been meant as a user's name
+ */
+export function describeLoginError(error: Error, lacksColon = false): Error {
   const message = error.message.replace(/, with args beginning with.*/s, '')
   const isRefused = /\b(WRONGPASS|NOAUTH)\b/.test(message)
-  if (isRefused) error.message = `${message.replace(/\.$/, '')}. ${REFUSED_LOGIN_ADVICE}`
+  const advice = lacksColon ? `${COLON_ADVICE}. ${REFUSED_LOGIN_ADVICE}` : REFUSED_LOGIN_ADVICE
+  if (isRefused) error.message = `${message.replace(/\.$/, '')}. ${advice}`
   else if (message !== error.message) error.message = message
   return error
 }

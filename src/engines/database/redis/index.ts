@@ -4,10 +4,11 @@ import { isAmbiguousUrl, redactConnectError, redactUrl } from '../../../base/red
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
+import type { RedisClientOptions } from './client.ts'
 import { ClusterMap } from './cluster.ts'
 import { classifyError, describeLoginError } from './failures.ts'
 import { RedisConnection } from './redis-connection.ts'
-import { checkUrl } from './url.ts'
+import { checkUrl, isLoginPassword } from './url.ts'
 
 /** Options of {@link redis}. */
 export interface RedisStoreOptions {
@@ -44,6 +45,10 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
   const address = serverAddress(url, ['redis', 'rediss'])
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
   checkUrl(settings.url, settings.client, options.prefix !== undefined)
+  const lacksColon = isLoginPassword(
+    settings.url,
+    settings.password ?? (settings.client as RedisClientOptions).password,
+  )
   const cluster = new ClusterMap()
 
   return serverEngine(
@@ -56,7 +61,7 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
         RedisConnection.open(settings, cluster, context).catch((error: Error) => {
           throw 'syscall' in error && isAmbiguousUrl(settings.url)
             ? redactConnectError(error)
-            : describeLoginError(error)
+            : describeLoginError(error, lacksColon)
         }),
       classify: classifyError,
     },

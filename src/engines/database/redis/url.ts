@@ -103,9 +103,7 @@ export async function readUrl(
   }
 
   const passwordFile = searchParams.get('password_file')
-  // For redis-cli, a login without a colon is a password. It is a user's name only if the password comes from elsewhere.
-  const hasPassword = options.password !== undefined || passwordFile !== null
-  const isPassword = !hasPassword && /^\w+:\/\/[^:/]*@/.test(text) && password === ''
+  const isPassword = isLoginPassword(text, client.password)
   return {
     ...options,
     ...(hostname && { host: hostname.replace(/^\[|\]$/g, '') }),
@@ -116,6 +114,17 @@ export async function readUrl(
     ...(passwordFile !== null && { password: passwordFromFile(passwordFile, '?password_file=') }),
     tls: usesTls ? tls : undefined,
   }
+}
+
+/**
+ * For redis-cli, a login without a colon is a password. It is a user's name only if the password comes from elsewhere.
+ *
+ * @param passwordOption the password or function that the options supply, if any
+ */
+export function isLoginPassword(text: string, passwordOption: unknown): boolean {
+  const { password, searchParams } = new URL(text)
+  const hasPassword = passwordOption !== undefined || searchParams.has('password') || searchParams.has('password_file')
+  return !hasPassword && /^\w+:\/\/[^:/]*@/.test(text) && password === ''
 }
 
 function readPem(parameter: string, path: string): Promise<Buffer> {

@@ -75,6 +75,8 @@ describeServer(POSTGRES, 'a URL, compared with psql', (server) => {
     const url = `postgres://${fill(rest)}`
     const given = Object.entries({ PGPORT: 'FIRST', ...variables }).map(([name, value]) => [name, fill(value)])
     const env = { PATH: process.env.PATH, HOME: home, ...Object.fromEntries(given) }
+    // The `postgres` package falls back to the process's own environment.
+    for (const [name, value] of given) vi.stubEnv(name as string, value)
     const psql = spawnSync('psql', [url, '-wXAtc', WHERE], { env, encoding: 'utf8' }).stdout.trim() || REFUSED
 
     const closer = new AbortController()
@@ -108,9 +110,20 @@ describeServer(POSTGRES, 'a URL, compared with psql', (server) => {
     ['tsunagi@127.0.0.1:SECOND/postgres?dbname=', { PGDATABASE: 'postgres' }],
     ['127.0.0.1:SECOND/a%2Bb', { PGUSER: 'tsunagi', PGUSERNAME: 'shop' }],
     ['tsunagi@127.0.0.1:SECOND/postgres?user=shop&password=a+b'],
+    ['tsunagi@127.0.0.1:SECOND/postgres?options=', { PGOPTIONS: '-c role=shop' }],
+    ['tsunagi@127.0.0.1:SECOND/postgres', { PGREQUIRESSL: '1' }],
+    ['tsunagi@127.0.0.1:FIRST/postgres', { PGREQUIRESSL: '0' }],
+    ['tsunagi@127.0.0.1:FIRST/postgres?sslmode=prefer', { PGREQUIRESSL: '1' }],
   ])('%s leads to the same server, database and role, with %o', ([rest, variables]) =>
     expectSame(true, rest, variables),
   )
+
+  it.for<[string, Variables?]>([
+    ['tsunagi@127.0.0.1:SECOND/postgres?database=tsunagi'],
+    ['tsunagi@127.0.0.1:SECOND/postgres?application_name=a%00database%00tsunagi'],
+    ['shop@127.0.0.1:SECOND/postgres?password=', { PGPASSWORD: 'a+b' }],
+    ['tsunagi@127.0.0.1:FIRST/postgres', { PGREQUIRESSL: '1' }],
+  ])('%s is refused by both, with %o', ([rest, variables]) => expectSame(false, rest, variables))
 
   it.for<[string, Variables?]>([
     ['tsunagi@127.0.0.1:SECOND?service=staging'],

@@ -212,7 +212,7 @@ describeServer(REDIS, 'the driver', (shared) => {
     using client = connect(server().url)
     await client.acl('SETUSER', 'reader', 'on', '>hunter2', '~*', '+@all', '-@scripting')
     for (const [login, reason] of [
-      ['reader:hunter3', /WRONGPASS/],
+      ['reader:hunter3', /WRONGPASS(?!.*colon)/],
       ['reader:hunter2', /NOPERM/],
     ] as const) {
       await using nodes = await openStores([redis(server().url.replace('//', `//${login}@`))])
@@ -220,6 +220,12 @@ describeServer(REDIS, 'the driver', (shared) => {
       expect(error).toMatchObject(refusal(reason))
       expect(JSON.stringify([`${error}`, error, nodes.warnings, nodes.stores[0].status])).not.toContain('hunter')
     }
+  })
+
+  it('mentions the colon if a login without one is refused', async () => {
+    await using guarded = await RedisServer.start({ settings: { requirepass: 'hunter2' } })
+    await using nodes = await openStores([redis(guarded.url.replace('//', '//shop@'))])
+    await expect(nodes.stores[0].ready({ timeout: 60_000 })).rejects.toMatchObject(refusal(/WRONGPASS.*colon/))
   })
 
   it('works for a user that is limited to its prefix, and polls if that user has no channels', async () => {
