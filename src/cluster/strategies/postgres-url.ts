@@ -47,8 +47,6 @@ export function splitHostAndPort(server: string): [host: string, port: string] {
 }
 
 function decode(text: string): string {
-  // A zero byte ends a field of the startup message, so the rest would become further settings.
-  if (text.includes('%00')) throw invalidConnection('it contains "%00"')
   try {
     return decodeURIComponent(text)
   } catch {
