@@ -118,7 +118,8 @@ function assemble(
   const { processMetrics, readyNodes, token } = options
   const refusals = new RejectionCounter(clock, logger)
   const viewers = new Viewers(options.viewers, clock, logger)
-  const metrics = new Metrics({ node, observatory, processMetrics, readyNodes, refusals, viewers })
+  const isOpen = options.open.has('metrics')
+  const metrics = new Metrics({ isOpen, node, observatory, processMetrics, readyNodes, refusals, viewers })
   const guesses = new GuessThrottle(clock, logger)
   const credentials =
     token === undefined ? undefined : new Credentials(token, internals.wallClock ?? wallClock, guesses)

@@ -40,6 +40,8 @@ function getProcessRegistry(): Registry {
 }
 
 export interface MetricsOptions {
+  /** Requests need no token, so names that may come from data are hidden. */
+  readonly isOpen: boolean
   readonly node: ObservedNode
   readonly observatory: Observatory
   readonly viewers: Viewers
@@ -139,7 +141,7 @@ export class Metrics {
         .map(({ name, capabilities, stats, status }) => ({ name, capabilities, ...status, ...stats })),
       actors: node.actors(),
       methods: calls.stats.report().filter(wasCalled),
-      responses: overview.redacted ? responses.map(redactTarget) : responses,
+      responses: overview.redacted || this.#options.isOpen ? responses.map(redactTarget) : responses,
       outgoing: durations.outgoing.report(),
       served: durations.served.report(),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],

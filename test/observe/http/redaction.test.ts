@@ -104,6 +104,10 @@ it.each(['its own node', 'a peer'])(
     await shows(open.url, ['application condition', 'held-lock: (hidden', 'module="(hidden'])
     await Promise.all(feeds.map(({ body }) => body?.cancel()))
 
+    await using scraped = await openDashboard(viewer, { token: TOKEN, open: ['metrics'] })
+    const metrics = await (await fetch(`${scraped.url}metrics`)).text()
+    expect([metrics.includes('module="(hidden'), metrics.match(/hush[a-z-]*/g)]).toEqual([true, null])
+
     // A filter would tell a right guess from a wrong one.
     const guess = async (filter: string) => await (await get(open.url, `${lists[1]}&filter=${filter}`)).json()
     expect(await guess('hush')).toEqual(await guess('wrong'))
