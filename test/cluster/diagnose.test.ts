@@ -270,10 +270,9 @@ describe('diagnose', () => {
 it('reports a name that another cluster has taken over', async () => {
   await using cluster = await Cluster.create()
   const old = await cluster.start('peer', { cluster: 'shop' })
-  const node = await cluster.start('node', { cluster: 'shop' })
+  // The list keeps the stale name among the discovered ones.
+  const node = await cluster.start('node', { cluster: 'shop', topologies: { listed: { strategy: () => [old.name] } } })
   await node.ping(old.name)
-  // Keeps the stale name among the discovered ones.
-  node.topology('cluster:shop').pause()
   await old.close()
   await cluster.start('peer', { cluster: 'blog' })
   expect(failed(await diagnose(node, old.name, ample))).toMatchObject({
