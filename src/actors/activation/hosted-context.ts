@@ -8,7 +8,7 @@ import type { ActorRecord } from '../records/record.ts'
 import { BackgroundWork } from '../runtime/background.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import { ActorLifetime } from '../runtime/lifetime.ts'
-import { currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from '../runtime/turn.ts'
+import { currentTurn, EXCLUSIVE, isFromFailedTurn, LocalTurn, STOP, type Turn } from '../runtime/turn.ts'
 import { HostedStorage } from '../storage/storage.ts'
 import { HostedTasks, type TaskHost } from '../tasks/hosted-tasks.ts'
 import type { ActorState } from './state.ts'
@@ -85,12 +85,14 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   setAlarm(time: number | null): void {
     this.turn?.rejectIfReadOnly('change the alarm')
     if (this.turn !== undefined) this.alarm = time
+    else if (isFromFailedTurn(this.address)) this.#refuseLateCall('setAlarm')
     else void this.runExclusive(() => this.setAlarm(time))
   }
 
   deleteSelf(): void {
     this.turn?.rejectIfReadOnly('delete the actor')
     if (this.turn === undefined) {
+      if (isFromFailedTurn(this.address)) return this.#refuseLateCall('deleteSelf')
       const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.#deleteInOwnTurn())]
       if (run !== undefined) run.deletion = deletion
       return
@@ -101,6 +103,12 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     }
     this.usedTasks?.checkDeletion(this.turn)
     this.turn.deletesActor = true
+  }
+
+  /** The method's caller already has its error, and throwing another one in a timer would crash the process. */
+  #refuseLateCall(name: string): void {
+    const message = `${name}() has no effect in code that a failed method has started`
+    this.host.problems.warnOnce(this, `late ${name}`, `${message}. In a timer or a listener, use runExclusive()`)
   }
 
   /** The caller of `deleteSelf()` may be a generator that is about to end. */

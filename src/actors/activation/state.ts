@@ -29,6 +29,11 @@ interface SharingConnections {
 
 /** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
 export class ActorState {
+  /**
+   * An async turn has failed, and a branch of its code may still be running. Nothing tells when that branch ends, or
+   * which edits are its own, so this instance undoes every later change that is made between turns.
+   */
+  hasFailedAsyncTurn = false
   /** The state after the last successful turn. */
   #snapshot: EncodedTerm
   /** The result of {@link ActorState.encode}, until its turn has been kept or rolled back. */
@@ -129,19 +134,28 @@ export class ActorState {
 
   /**
    * Called between turns, where no turn can be failed for a mistake. Reports a change of the state, which it looks for
-   * only in a sample of the calls, unless `isThorough` is set.
+   * only in a sample of the calls, unless `isThorough` is set. See also {@link ActorState.hasFailedAsyncTurn}.
    */
   checkBetweenTurns(now: number, isThorough: boolean): void {
     this.#hadPendingChange = false
     const { problems } = this.#host
     const path = this.#state.findLostWrite()
     if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', lostWriteError('this.state', path).message)
+    if (this.hasFailedAsyncTurn) return this.#undoChangeBetweenTurns()
     if (!isThorough && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return
     if (this.#isUnchanged()) return
 
     this.#hadPendingChange = true
     const message = 'its state changed outside a turn, so the change can be lost'
     problems.warnOnce(this.#activation, 'outside', `${message}. Use runExclusive() in timers, listeners and streams`)
+  }
+
+  #undoChangeBetweenTurns(): void {
+    if (this.#isUnchanged()) return
+    this.rollBack()
+    const message = 'its state changed outside a turn after a method had failed, so the change was undone'
+    const advice = 'Use Promise.allSettled() in methods, and runExclusive() in timers, listeners and streams'
+    this.#host.problems.warnOnce(this.#activation, 'undone', `${message}. ${advice}`)
   }
 
   /**

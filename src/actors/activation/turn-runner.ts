@@ -168,6 +168,7 @@ export abstract class TurnRunner<Host extends TurnHost> extends HostedContext<Ho
       if (turn.isFinished) return turn instanceof CallTurn ? discardResult(outcome) : undefined
       this.#stopWatching(turn)
       this.#finish(turn, isError, outcome)
+      if (turn.isError && this.state !== undefined) this.state.hasFailedAsyncTurn = true
       this.runQueued()
     }
     Promise.resolve(result).then(resume(false), resume(true))
@@ -198,7 +199,10 @@ export abstract class TurnRunner<Host extends TurnHost> extends HostedContext<Ho
     if (this.isStopped) return turn instanceof CallTurn ? discardResult(outcome) : undefined
 
     const isChange = !isError && keepChanges(this, turn)
-    if (turn.isError) rollBack(this, turn)
+    if (turn.isError) {
+      turn.failedIn = this.address
+      rollBack(this, turn)
+    }
     this.connections?.turnEnded(turn, this.actor)
     turn.isUntracked = false
     if (turn.effects !== undefined) for (const effect of turn.effects) effect.ended?.()

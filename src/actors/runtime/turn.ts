@@ -89,6 +89,8 @@ export abstract class Turn implements CommitWaiter {
   timer: Timer | undefined
   /** The turn has returned a promise unexpectedly, so {@link currentTurn} does not follow it. */
   isUntracked = false
+  /** The actor's address, once the turn has been rolled back. */
+  failedIn: string | undefined
   /** The result or, with `isError`, what was thrown. */
   outcome: unknown
   awaited: Set<AwaitedCall> | undefined
@@ -243,6 +245,11 @@ let syncTurn: Turn | undefined
 export function currentTurn(): Turn | undefined {
   const turn = syncTurn ?? asyncTurn.getStore()
   return turn?.isFinished === false ? turn : undefined
+}
+
+/** Whether the running code has outlived a failed turn of this actor, as a branch of `Promise.all` can. */
+export function isFromFailedTurn(address: string): boolean {
+  return (syncTurn ?? asyncTurn.getStore())?.failedIn === address
 }
 
 /** Runs `work` as a part of `turn`, or of no turn. With `isAsync`, that includes the code after an `await`. */
