@@ -2,6 +2,9 @@ import { TsunagiError } from '../../base/errors.ts'
 import type { Term, TermOptions } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 
+/** Bounds a call's memory, which would grow quadratically in a loop that reads, extends and sets one list. */
+const MAX_READ_BACK_BYTES = 16 * 1024 * 1024
+
 interface Loan {
   readonly value: Term
   /** The value's encoding when it was lent. Unlike a deep comparison, this covers all that is stored, and nothing else. */
@@ -21,6 +24,12 @@ export class LentValues {
   readonly #loans = new Map<string, Loan>()
   /** The objects that `set` has copied, with their encodings at that time, without the version byte. */
   readonly #copied = new Map<string, readonly [value: Term, encoded: Uint8Array]>()
+  /**
+   * The copied objects whose key the call has read afterward. A later `set` of the key may be built from that read, so
+   * they stay watched. Without a read, the later value either contains the object's own parts, or does not depend on it.
+   */
+  readonly #readBack = new Map<string, Map<Term, Uint8Array>>()
+  #readBackBytes = 0
   readonly #terms: TermOptions
   readonly #store: (key: string, value: Term) => void
 
@@ -40,6 +49,11 @@ export class LentValues {
 
   add(key: string, value: Term): void {
     this.#loans.set(key, { value, original: encodeValue(value, this.#terms, false), isOutdated: false })
+
+    const copied = this.#copied.get(key)
+    if (copied === undefined || this.#readBackBytes >= MAX_READ_BACK_BYTES) return
+    this.#readBack.set(key, (this.#readBack.get(key) ?? new Map<Term, Uint8Array>()).set(...copied))
+    this.#readBackBytes += copied[1].length
   }
 
   /** Must be called for every write to a key, by any code. */
@@ -64,9 +78,21 @@ export class LentValues {
   /** Must be called after the call itself has set a key to an object. If that is the lent object, further edits still count. */
   replaced(key: string, value: Term, encoded: Uint8Array): void {
     const isLent = this.#loans.get(key)?.value === value
+    this.#releaseSuperseded(key, value, encoded)
     this.forget(key)
     if (isLent) this.add(key, value)
     else this.#copied.set(key, [value, encoded])
+  }
+
+  /** Stops watching an object that is set again, or whose edits are all in the new value, as in `set(key, { ...cart })`. */
+  #releaseSuperseded(key: string, value: Term, encoded: Uint8Array): void {
+    const readBack = this.#readBack.get(key)
+    if (readBack === undefined) return
+    readBack.delete(value)
+
+    const [previous, before] = this.#copied.get(key) ?? []
+    if (before === undefined || Buffer.compare(before, encoded) === 0) return
+    if (this.#encodesAs(previous, encoded)) readBack.delete(previous)
   }
 
   /** Must be called after the call itself has deleted a key, or has set it to a primitive value. */
@@ -81,7 +107,10 @@ export class LentValues {
    */
   storeEdits(): void {
     for (const [key, [value, encoded]] of this.#copied) {
-      if (!encodeValue(value, this.#terms, false).subarray(1).equals(encoded)) throw lateEdit(key)
+      if (!this.#encodesAs(value, encoded)) throw lateEdit(key)
+    }
+    for (const [key, objects] of this.#readBack) {
+      for (const [value, encoded] of objects) if (!this.#encodesAs(value, encoded)) throw lateEdit(key)
     }
 
     const edited = [...this.#loans].filter(([, loan]) => this.#isEdited(loan))
@@ -90,6 +119,10 @@ export class LentValues {
       if (isOutdated) throw conflict(key)
       this.#store(key, value)
     }
+  }
+
+  #encodesAs(value: Term, encoded: Uint8Array): boolean {
+    return encodeValue(value, this.#terms, false).subarray(1).equals(encoded)
   }
 
   #isEdited({ value, original }: Loan): boolean {

@@ -48,7 +48,12 @@ export class ServiceState {
       const key = String(name)
       throw new TypeError(`a service cannot store state.${key}: call state.set('${key}', value) instead`)
     }
-    Object.setPrototypeOf(ServiceState.prototype, new Proxy({}, { set }))
+    // The state resembles a `Map`, so `size` must not be undefined.
+    const size = (): never => {
+      throw new TypeError("a service's state has no size: count the keys with [...state.keys()].length")
+    }
+    const base = Object.defineProperty({}, 'size', { get: size })
+    Object.setPrototypeOf(ServiceState.prototype, new Proxy(base, { set }))
   }
 
   /** Use `store.service`. */

@@ -132,6 +132,41 @@ describe('an edit of an object that a handler has passed to set()', () => {
     })
     expect(await service.items()).toEqual(expected)
   })
+
+  it.each([
+    ['that copy', (copy) => copy],
+    ['a part of that copy', (copy) => ({ items: copy.items.slice(-100) })],
+  ])('fails the call if the handler has read the key since, and has set %s', async (_, derive) => {
+    await using service = await serve()
+    const failed = service.run((state) => {
+      const cart = replace(state)
+      state.set('cart', derive(state.get('cart')))
+      state.set('cart', derive(state.get('cart')))
+      cart.items.push('cake')
+    })
+    await expect(failed).rejects.toThrow('call set() after it')
+    expect(await service.items()).toEqual(['tea'])
+  })
+
+  it.each([
+    ['the object', (cart) => cart],
+    ['a shallow copy', (cart) => ({ ...cart })],
+  ])('succeeds if the handler reads the key, and sets %s after each edit', async (_, wrap) => {
+    await using service = await serve()
+    await service.run((state) => {
+      const cart = { items: [] }
+      for (const item of ['cake', 'jam', 'milk']) {
+        cart.items.push(item)
+        state.set('cart', wrap(cart)).get('cart')
+      }
+    })
+    expect(await service.items()).toEqual(['cake', 'jam', 'milk'])
+  })
+})
+
+it('state.size throws instead of being undefined', async () => {
+  await using service = await serve()
+  await expect(service.run((state) => state.size)).rejects.toThrow('[...state.keys()].length')
 })
 
 it.each([
