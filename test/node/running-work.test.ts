@@ -191,14 +191,25 @@ describeEveryEngine('a job that outlasts the deadline of leave()', (open) => {
 })
 
 describe("a leaving node's singleton", () => {
-  it.for([true, false])('finishes a round that its cleanup does not await (under a lock: %s)', WAIT, async (locks) => {
+  const STOPS: Record<string, (signal: AbortSignal, stop: () => void) => Promise<unknown> | (() => unknown)> = {
+    'a cleanup': (_, stop) => stop,
+    'an async cleanup': (_, stop) => async () => stop(),
+    'awaiting its signal': (signal, stop) => once(signal, 'abort').then(stop),
+  }
+
+  it.for<[string, boolean]>([
+    ['a cleanup', true],
+    ['a cleanup', false],
+    ['an async cleanup', false],
+    ['awaiting its signal', false],
+  ])('finishes an unawaited round if it stops by %s (under a lock: %s)', WAIT, async ([shape, locks]) => {
     await using scene = await startPair()
     const [old, next] = [scene.old.store(), scene.next.store()]
     const [work, stopped, round, successor] = [createWork(), deferred(), deferred<unknown>(), deferred<unknown>()]
     const charge = () => work.run().then(() => old.put('paid', true))
-    old.singleton('reminders', () => {
+    old.singleton('reminders', ({ signal }) => {
       ;(locks ? old.lock('invoice', charge) : charge()).then(() => round.resolve('paid'), round.resolve)
-      return stopped.resolve
+      return STOPS[shape]?.(signal, stopped.resolve)
     })
     await work.started
     next.singleton('reminders', () => next.get('paid', { consistent: true }).then(successor.resolve))
@@ -213,26 +224,21 @@ describe("a leaving node's singleton", () => {
     expect([await round.promise, await successor.promise, scene.losses()]).toEqual(['paid', true, []])
   })
 
-  it.for(['its cleanup is async', 'it is closed', 'leave() rejects'])(
-    'passes on before the node closes if %s',
-    WAIT,
-    async (cause) => {
-      await using scene = await startPair()
-      const [store, stopped, successor] = [scene.old.store(), deferred(), deferred<unknown>()]
-      const cleanup = cause === 'its cleanup is async' ? async () => stopped.resolve() : stopped.resolve
-      const singleton = store.singleton('reminders', () => cleanup)
-      await vi.waitUntil(() => singleton.isRunning, WAIT)
-      scene.next.store().singleton('reminders', successor.resolve)
-      await using _ = await store.lock('report')
+  it.for(['it is closed', 'leave() rejects'])('passes on before the node closes if %s', WAIT, async (cause) => {
+    await using scene = await startPair()
+    const [store, stopped, successor] = [scene.old.store(), deferred(), deferred<unknown>()]
+    const singleton = store.singleton('reminders', () => stopped.resolve)
+    await vi.waitUntil(() => singleton.isRunning, WAIT)
+    scene.next.store().singleton('reminders', successor.resolve)
+    await using _ = await store.lock('report')
 
-      scene.old.leave(cause === 'leave() rejects' ? { deadline: 200 } : PATIENT).catch(() => {})
-      await stopped.promise
-      if (cause === 'it is closed') await singleton.close()
-      await successor.promise
+    scene.old.leave(cause === 'leave() rejects' ? { deadline: 200 } : PATIENT).catch(() => {})
+    await stopped.promise
+    if (cause === 'it is closed') await singleton.close()
+    await successor.promise
 
-      expect(scene.old.closed).toBe(false)
-    },
-  )
+    expect(scene.old.closed).toBe(false)
+  })
 })
 
 describe('a leaving node', () => {

@@ -2,7 +2,7 @@ import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { type Deferred, deferred } from '../../base/wait.ts'
 import { StoreError } from '../engine/store-error.ts'
-import type { HeldRole } from '../values/lock-scope.ts'
+import type { HeldRole, LockScope } from '../values/lock-scope.ts'
 import type { RoleKind } from './candidates.ts'
 
 /** Describes a role in error messages. */
@@ -30,6 +30,8 @@ export class RoleRequest implements HeldRole {
   isLingering = false
   /** Why the role was lost. A holder that was only told to stop still has its role. */
   loss: StoreError | undefined
+  /** Defined while the holder's writes are fenced automatically. */
+  scope: LockScope | undefined
   readonly #granted = deferred()
   readonly #checkLease: () => void
   #reason: unknown
@@ -102,6 +104,15 @@ export class RoleRequest implements HeldRole {
     this.#abort(reason)
   }
 
+  /**
+   * Aborts a signal that the holder was given. Its listeners run in the holder's scope, and in no other context. Otherwise
+   * a listener that saves the holder's progress would overwrite its successor's.
+   */
+  abortInScope(controller: AbortController, reason?: unknown): void {
+    const abort = (): void => controller.abort(reason)
+    withoutContext(() => (this.scope === undefined ? abort() : this.scope.run(abort)))
+  }
+
   /** Aborts the request because its node is leaving. */
   retire(): void {
     if (this.isAborted) return
@@ -124,6 +135,6 @@ export class RoleRequest implements HeldRole {
     this.isAborted = true
     this.#reason = reason
     this.#granted.reject(reason)
-    withoutContext(() => this.#controller?.abort(reason))
+    if (this.#controller !== undefined) this.abortInScope(this.#controller, reason)
   }
 }

@@ -1,4 +1,3 @@
-import { isPromiseLike } from '../../base/promise-like.ts'
 import { LockScope } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { Candidacy } from './candidacy.ts'
@@ -62,13 +61,13 @@ export class Singleton implements AsyncDisposable {
   async #hold(request: RoleRequest, scope: LockScope): Promise<void> {
     const stopped = scope.run(() => this.#run(request))
     this.#instance = { scope, stopped }
-    if ((await stopped) === 'finished') return
+    await stopped
+    // However the instance has stopped, a round that it did not await may still be running.
     await scope.settled()
     await request.linger()
   }
 
-  /** Resolves with `unknown` if the instance has stopped without awaiting anything, so that its last round may be running. */
-  async #run(request: RoleRequest): Promise<'finished' | 'unknown'> {
+  async #run(request: RoleRequest): Promise<void> {
     this.#request = request
     const { fence, signal } = request
     const failure = new AbortController()
@@ -76,17 +75,14 @@ export class Singleton implements AsyncDisposable {
 
     try {
       const stop = toStopFunction(await this.#start(handle))
-      if (stop === undefined && signal.aborted) return 'finished'
       await aborted(signal)
-      const cleanup = stop?.()
-      if (!isPromiseLike(cleanup)) return 'unknown'
-      await cleanup
+      await stop?.()
     } catch (error) {
       if (signal.aborted) {
         // Many functions stop by throwing the signal's abort reason. Any other error comes from their cleanup.
         const { name, cause } = (error ?? {}) as Partial<Error>
         if (error !== signal.reason && cause !== signal.reason && name !== 'AbortError') this.#failed(error)
-        return 'finished'
+        return
       }
       // Cancel any work that the instance started before it failed.
       failure.abort(error)
@@ -94,7 +90,6 @@ export class Singleton implements AsyncDisposable {
     } finally {
       this.#request = undefined
     }
-    return 'finished'
   }
 }
 

@@ -1,17 +1,19 @@
 // Fences the writes that the application makes under its locks, singletons and services, by following their code across
 // `await`s. Called methods, subscribers and listeners run without an async context, so they belong to no scope.
+// The exception is the `abort` listeners of a role's own signal, which run in its scope.
 import { AsyncLocalStorage } from 'node:async_hooks'
-import { hasCode } from '../../base/errors.ts'
+import { errorMessage, hasCode } from '../../base/errors.ts'
 import { setImmediate } from '../../base/timers.ts'
+import { StoreError } from '../engine/store-error.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** A lock, a singleton or a service that has been granted. */
 export interface HeldRole {
   readonly kind: string
-  /** Identifies the role within its store. */
-  readonly description: string
   readonly fence: number
   readonly isLost: boolean
+  /** Set by {@link LockScope.hold} until the scope ends. */
+  scope: LockScope | undefined
   /** @throws StoreError `ERR_LOCK_LOST` if this node knows that it no longer holds the role */
   throwIfLost(): void
 }
@@ -51,6 +53,7 @@ export class LockScope {
   static async hold<T>(core: StoreCore, role: HeldRole, use: (scope: LockScope) => Promise<T> | T): Promise<T> {
     const scope = new LockScope(core, role)
     users.add(scope)
+    role.scope = scope
     try {
       return await use(scope)
     } finally {
@@ -64,7 +67,7 @@ export class LockScope {
   private constructor(core: StoreCore, role: HeldRole) {
     this.core = core
     this.role = role
-    this.#chain = [...enclosingScopes().filter((outer) => outer.#encloses(this)), this]
+    this.#chain = [...enclosingScopes().filter((outer) => outer.#fencesNewLocks), this]
   }
 
   /**
@@ -83,6 +86,18 @@ export class LockScope {
 
   run<T>(code: () => T): T {
     return storage.run(this.#chain, code)
+  }
+
+  /** @throws StoreError `ERR_LOCK_LOST` if this node knows that it no longer holds the role */
+  throwIfLost(): void {
+    try {
+      this.role.throwIfLost()
+    } catch (cause) {
+      if (this.#state === 'running' || this.role.kind === 'singleton') throw cause
+      const advice =
+        "This write comes from code that the lock's function left behind. If that is a loop, schedule its next run outside the lock's function"
+      throw new StoreError('ERR_LOCK_LOST', `${errorMessage(cause)}. ${advice}`, { cause })
+    }
   }
 
   /** Resolves when the writes that have started, and a singleton's locks, have ended. */
@@ -124,17 +139,19 @@ export class LockScope {
   }
 
   /**
-   * Whether this scope also fences a lock that its code has just acquired. After an orderly release, that lock stands alone.
-   * After a loss, only the same lock does, so that a job that schedules its next run recovers.
+   * Whether this scope also fences a lock that its code has just acquired. Once the function has settled, that lock stands
+   * alone, so that a loop that schedules its next run recovers from a loss. The exception is a singleton that still holds
+   * its role, because it is waiting for that lock.
    */
-  #encloses(inner: LockScope): boolean {
-    if (!this.isFenced || (this.#state === 'ended' && !this.#isLost)) return false
-    return this.#state === 'running' || this.core !== inner.core || this.role.description !== inner.role.description
+  get #fencesNewLocks(): boolean {
+    if (this.#state === 'running') return true
+    return this.#state === 'settling' && this.role.kind === 'singleton' && !this.#isLost && !this.role.isLost
   }
 
   #end(): void {
     const { core } = this
     this.#state = 'ended'
+    this.role.scope = undefined
     this.#isLost ||= this.role.isLost
     if (this.isFenced && !users.has(core) && !core.closed) {
       users.add(core)
@@ -153,7 +170,7 @@ export function enclosingFences(core: StoreCore): number[] | undefined {
   let fences: number[] | undefined
   for (const scope of enclosingScopes()) {
     if (scope.core !== core || !scope.isFenced) continue
-    scope.role.throwIfLost()
+    scope.throwIfLost()
     fences ??= []
     fences.push(scope.role.fence)
   }

@@ -82,7 +82,7 @@ describeEveryEngine('writes under a lock', (open) => {
     const first = await outcome(sale)
     settled.resolve()
 
-    expect([first, ...(await Promise.all(later))]).toEqual(new Array(3).fill(isLost ? LOST : 'written'))
+    expect([first, ...(await Promise.all(later))]).toEqual([...new Array(2).fill(isLost ? LOST : 'written'), 'written'])
   })
 
   it('succeed while it is held, even if its function does not await them', WAIT, async () => {
@@ -123,7 +123,7 @@ describe('a lost lock', () => {
     expect(await store.get('n')).toBe(1)
   })
 
-  it('does not fence the next run of a job that takes it again', async () => {
+  it.for(['sale', 'next sale'])('does not fence the next run of a job, under the lock %j', async (name) => {
     await using scene = await openDefaultStores()
     const [store] = scene.stores
     const settled = deferred()
@@ -131,11 +131,39 @@ describe('a lost lock', () => {
     const { next } = await store.lock('sale', async () => {
       await revoke(store, 'sale')
       await outcome(store.put('n', 1))
-      return { next: settled.promise.then(() => outcome(store.lock('sale', () => store.put('n', 2)))) }
+      return { next: settled.promise.then(() => outcome(store.lock(name, () => store.put('n', 2)))) }
     })
     settled.resolve()
 
     expect(await next).toBe('written')
+  })
+
+  it('fences a lock that is acquired before its function has settled', async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+
+    const result = await store.lock('sale', async () => {
+      await revoke(store, 'sale')
+      return outcome(store.lock('inner', () => store.put('n', 1)))
+    })
+
+    expect(result).toBe(LOST)
+  })
+
+  it('tells a loop that writes outside any lock where to schedule its next run', async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const settled = deferred()
+
+    const { next } = await store.lock('sale', async () => {
+      await revoke(store, 'sale')
+      await outcome(store.put('n', 1))
+      return { next: settled.promise.then(() => store.increment('polls')) }
+    })
+    settled.resolve()
+
+    const message = expect.stringMatching(/^the lock "sale" .*next run outside the lock's function/)
+    await expect(next).rejects.toMatchObject({ code: LOST, message })
   })
 
   it('does not fence the code that has acquired it as a handle', async () => {
@@ -146,6 +174,74 @@ describe('a lost lock', () => {
 
     const writes = [store.put('n', 1), store.put('n', 2, { fence: lock.fence })]
     expect(await Promise.all(writes.map(outcome))).toEqual(['written', LOST])
+  })
+})
+
+describe("an abort listener's writes", () => {
+  type Listen = (handle: LockHandle) => Promise<void>
+  const HOLDERS: Record<string, [role: string, hold: (store: Store, listen: Listen) => unknown]> = {
+    lock: ['feed', (store, listen) => store.lock('feed', listen).catch(() => {})],
+    singleton: ['feed', (store, listen) => store.singleton('feed', listen)],
+    service: [
+      'service feed',
+      (store, listen) =>
+        store.service('feed', (_, context) => {
+          void listen(context)
+          return { handleCall: () => null }
+        }),
+    ],
+  }
+
+  it.for(Object.entries(HOLDERS))('fail once its %s is lost', WAIT, async ([kind, [role, hold]]) => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const [listening, saved] = [deferred(), deferred<string>()]
+    hold(store, async ({ signal }) => {
+      signal.addEventListener('abort', () => void outcome(store.put('cursor', 100)).then(saved.resolve))
+      listening.resolve()
+      await saved.promise
+    })
+    await listening.promise
+    if (kind === 'service') await scene.cluster.nodes[0]?.service('feed').call(null, WAIT)
+
+    await revoke(store, role)
+
+    expect(await saved.promise).toBe(LOST)
+  })
+
+  it("fail if a service's own write is the first to find its role lost", WAIT, async () => {
+    await using scene = await openDefaultStores()
+    const [, , store] = scene.stores
+    const saved = deferred<string>()
+    const stop = new AbortController()
+    store.service('feed', (state, { signal }) => {
+      signal.addEventListener('abort', () => void outcome(store.put('cursor', 100)).then(saved.resolve))
+      return {
+        handleCall() {
+          stop.abort()
+          void revoke(store, 'service feed').catch(() => {})
+          state.set('n', 1)
+        },
+      }
+    })
+    scene.cluster.nodes[2]
+      ?.service('feed')
+      .call(null, { signal: stop.signal })
+      .catch(() => {})
+
+    expect(await saved.promise).toBe(LOST)
+  })
+
+  it('are stored before a closed singleton passes on', WAIT, async () => {
+    await using scene = await openDefaultStores()
+    const [store] = scene.stores
+    const save = () => void outcome(store.update('cursor', () => setImmediate(100)))
+    const singleton = store.singleton('feed', ({ signal }) => signal.addEventListener('abort', save))
+    await expect.poll(() => singleton.isRunning, WAIT).toBe(true)
+
+    await singleton.close()
+
+    expect(await store.get('cursor', { consistent: true })).toBe(100)
   })
 })
 
