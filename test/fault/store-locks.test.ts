@@ -130,8 +130,8 @@ const partition = (): void => {
       const inMinority = a.run(({ store }) => store.lock('y', () => 1, { timeout: 500 }))
       await expect(inMinority).rejects.toMatchObject({ code: 'ERR_NO_QUORUM' })
       networks.heal()
-      // Until the node has reconnected, it rejects every write for lack of a quorum.
-      await expect.poll(() => a.run(({ store }) => store.status.loader ?? null), { timeout: 60_000 }).not.toBeNull()
+      // Until the node has reconnected, it has no quorum. A write during the handover to it would have an unknown outcome.
+      await expect.poll(() => a.run(({ store }) => store.status.loader ?? null), { timeout: 60_000 }).toBe(a.name)
       const late = a.run(({ kept, store }) => store.put('late', 1, { fence: kept.fence, timeout: 60_000 }))
       await expect(late).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
       expect(await a.run(({ store }) => store.lock('x', ({ fence }) => fence))).toBeGreaterThan(second)
