@@ -1,3 +1,4 @@
+/** @module-tag isolated */
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { maxPendingWrites, PendingWrites } from '../../../src/store/values/pending-writes.ts'
