@@ -61,7 +61,7 @@ export async function recover(target: string, options: RecoverOptions): Promise<
 }
 
 /**
- * An application that awaits its first store opens the others, such as those of its actors and queues, only after that
+ * An application that awaits its first store opens the others, such as its actor and queue stores, only after that
  * store's recovery. They then need time to open on every node, and to find out whether they have a quorum.
  */
 async function planLateStores(plan: () => Promise<Copy[]>, timeout: number): Promise<Copy[]> {

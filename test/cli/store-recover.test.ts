@@ -31,7 +31,7 @@ async function start(name: string, peers: readonly string[], folder = name) {
   return { node, store: node.store({ directory: join(root, folder), members }) }
 }
 
-/** Leaves five directories. Only those of a, b and c have the second write. */
+/** Leaves five directories. Only a, b and c have the second write. */
 async function writeAndStop() {
   const a = await start('a', NAMES)
   const [b, c, d, e] = await Promise.all(NAMES.slice(1).map((name) => start(name, NAMES)))

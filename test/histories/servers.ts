@@ -117,7 +117,7 @@ export const startRedis: StartServer = async (address, within) => {
 export function startRedisCluster(program: 'redis-server' | 'valkey-server'): StartServer {
   return async (address, within) => {
     const settings = { ...redisSettings(address), 'cluster-replica-no-failover': 'yes' }
-    // Each server has its own address, also for its outgoing connections, so that a partition can single it out.
+    // Each server has its own address, even for its outgoing connections, so that a partition can single it out.
     const settingsOf = async (index: number) => {
       const own = address.replace(/\d+$/, (host) => `${Number(host) + 1 + index}`)
       return { bind: own, 'bind-source-addr': own }

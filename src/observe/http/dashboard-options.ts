@@ -21,7 +21,7 @@ export interface DashboardAccess {
   /**
    * The secret that viewers need: 16 to 512 printable ASCII characters without spaces, for example from
    * `openssl rand -hex 16`. Default: `TSUNAGI_DASHBOARD_TOKEN`. A dashboard without a token must listen on loopback, and
-   * hides keys, messages, error texts, and the names of locks, actors, topics, processes and queues.
+   * hides keys, messages, error details, and the names of locks, actors, topics, processes and queues.
    */
   readonly token?: string | undefined
   /**

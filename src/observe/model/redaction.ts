@@ -4,7 +4,7 @@
 //
 // The tables here are allow-lists: a string that they do not mention becomes a placeholder, so a new field is hidden
 // until someone decides otherwise. They allow Tsunagi's own vocabulary, facts about hosts, and the names that make up a
-// program's structure: those of nodes, topologies, stores, pub/subs, modules, actor classes and methods.
+// program's structure: nodes, topologies, stores, pub/subs, modules, actor classes and methods.
 import { createHmac, randomBytes } from 'node:crypto'
 import { conditionDefinition, isBuiltInCondition } from '../../base/condition-kinds.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'

@@ -76,7 +76,7 @@ function takeSnapshot(core: StoreCore): { total: number; entries: AsyncIterable<
 
 /**
  * A scan takes many requests, so it is a snapshot only if nothing changes meanwhile. Versions would not reveal a deletion,
- * so the scan is that of a watch, which receives every change.
+ * so it scans through a watch, which receives every change.
  */
 async function* scanServer(core: StoreCore, remote: RemoteValues): AsyncGenerator<BackupEntry> {
   const watch = new AbortController()

@@ -55,7 +55,7 @@ export class ScheduleFaults {
   readonly #names: string[]
   /** The processes that these faults have ended. */
   readonly #ended: SimulatedProcess[] = []
-  /** Those of them whose state is gone. */
+  /** The ones whose state is gone. */
   readonly #lost = new Set<SimulatedProcess>()
   /** Whether to kill the next voter as soon as its vote has arrived. */
   #killsNextVoter = false

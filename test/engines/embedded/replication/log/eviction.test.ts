@@ -62,7 +62,7 @@ describe('a single-node store with limits', () => {
     await store.lock('invoice', () => store.put('c', 1))
     expect([...store.keys()]).toEqual(['a', 'c'])
     await store.namespace('other').put('d', 1)
-    // An eviction is an entry of its own, which follows the write.
+    // An eviction is a separate entry, which follows the write.
     await expect.poll(() => [...store.keys()], WAIT).toEqual(['c'])
     expect(gone).toEqual([
       ['b', true],

@@ -18,7 +18,7 @@ function setUp(sets: readonly (string | VoterInfo[])[], connected = 'bcdex') {
   const voters = new Voters(copy, peers)
   const toVoters = (set: string | VoterInfo[]) => (typeof set === 'string' ? Array.from(set, (it) => voter(it)) : set)
   const configuration = { sets: sets.map(toVoters), isFixed: false }
-  /** Returns those of the groups that are quorums. */
+  /** Returns the groups that are quorums. */
   const quorums = (...groups: string[]) => {
     voters.update(configuration)
     return groups.filter((group) => voters.isQuorum((name) => group.includes(name)))
