@@ -13,6 +13,10 @@ defmodule NodeJSTest do
     assert NodeJS.Supervisor.call!("common") == "from common.js"
   end
 
+  test "raises for an option that elixir-nodejs does not have" do
+    assert_raise ArgumentError, ~r/unknown keys \[:timout\]/, fn -> NodeJS.call("common", [], timout: 1) end
+  end
+
   test "returns what JSON.stringify makes of a result" do
     assert NodeJS.call!({"functions.mjs", :echo}, [<<255>>]) == %{"0" => 255}
     assert NodeJS.call!({"functions.mjs", :buffer}, [[1, 2]]) == %{"type" => "Buffer", "data" => [1, 2]}

@@ -173,8 +173,6 @@ defmodule Tsunagi.JS do
     * `:timeout` - the timeout in milliseconds, including time spent in the queue. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
 
-  Any other option is ignored, and the pool logs one warning for it.
-
   ## Examples
 
       Tsunagi.JS.call({"math", :add}, [1, 2])
@@ -202,7 +200,11 @@ defmodule Tsunagi.JS do
       Task.await_many(pages)
   """
   @spec async(function_path, [term], [call_option]) :: Task.t()
-  def async(function, args \\ [], options \\ []), do: Task.async(fn -> call(function, args, options) end)
+  def async(function, args \\ [], options \\ []) do
+    # Raising in the task would kill the caller with an exit that it cannot rescue.
+    call_options!(options)
+    Task.async(fn -> call(function, args, options) end)
+  end
 
   @doc """
   Streams the items from a function that returns an async generator, a `ReadableStream` or a Node.js stream.
@@ -218,12 +220,10 @@ defmodule Tsunagi.JS do
 
     * `:timeout` - how long to wait for each item, including the first, in milliseconds. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
-
-  Any other option is ignored, and the pool logs one warning for it.
   """
   @spec stream!(function_path, [term], [call_option]) :: Enumerable.t()
   def stream!(function, args \\ [], options \\ []) when is_list(args) do
-    {pool, timeout} = call_options!(options, function)
+    {pool, timeout} = call_options!(options)
     {frame, inputs} = encode(function, args, :stream)
     Reader.stream(pool, function, frame, inputs, timeout)
   end
@@ -232,7 +232,7 @@ defmodule Tsunagi.JS do
   @doc false
   @spec request(function_path, [term], [call_option], :terms | :json) :: {:ok, term} | {:error, Error.t()}
   def request(function, args, options, view) when is_list(args) do
-    {pool, timeout} = call_options!(options, function)
+    {pool, timeout} = call_options!(options)
 
     case encode(function, args, view) do
       {frame, inputs} when inputs == %{} -> call_pool(pool, function, frame, timeout)
@@ -240,21 +240,15 @@ defmodule Tsunagi.JS do
     end
   end
 
-  # Raising for an unknown option would break callers that pass their own options through.
-  defp call_options!(options, function) do
-    pool = Keyword.get(options, :name, __MODULE__)
-    for {name, _} <- options, name not in [:name, :timeout], do: Pool.unknown_option(pool, name, function)
-    {pool, timeout!(options)}
+  defp call_options!(options) do
+    options = Keyword.validate!(options, name: __MODULE__, timeout: 30_000)
+    {options[:name], timeout!(options[:timeout])}
   end
 
   # The pool starts the timer, so an invalid value would crash it and fail every other call.
-  defp timeout!(options) do
-    case Keyword.get(options, :timeout, 30_000) do
-      timeout when timeout in 0..0xFFFF_FFFF -> timeout
-      timeout when timeout == :infinity or (is_integer(timeout) and timeout > 0) -> :infinity
-      other -> raise ArgumentError, "timeout: expected milliseconds or :infinity, got #{inspect(other)}"
-    end
-  end
+  defp timeout!(timeout) when timeout in 0..0xFFFF_FFFF, do: timeout
+  defp timeout!(timeout) when timeout == :infinity or (is_integer(timeout) and timeout > 0), do: :infinity
+  defp timeout!(other), do: raise(ArgumentError, "timeout: expected milliseconds or :infinity, got #{inspect(other)}")
 
   defp call_pool(pool, function, frame, timeout) do
     span = Telemetry.start(pool, function)

@@ -37,8 +37,9 @@ defmodule Tsunagi.RPC do
   @type option :: {:timeout, timeout} | {:idempotent, boolean} | {:node, node | nil}
 
   @doc "Returns the child specification of the processes that track instances and actor hosts. It takes no options."
-  @spec child_spec(term) :: Supervisor.child_spec()
-  def child_spec(_options) do
+  @spec child_spec([]) :: Supervisor.child_spec()
+  def child_spec(options) do
+    Keyword.validate!(options, [])
     scopes = for scope <- [@scope, @actor_scope], do: %{id: scope, start: {__MODULE__, :start_scope, [scope]}}
     %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [scopes, [strategy: :one_for_one]]}}
   end
@@ -131,8 +132,10 @@ defmodule Tsunagi.RPC do
     options = Keyword.validate!(options, timeout: 5_000, idempotent: false, node: nil)
     node = options[:node]
     is_atom(node) || raise ArgumentError, "node: expected a node name as an atom, got #{inspect(node)}"
+    idempotent = options[:idempotent] || false
+    is_boolean(idempotent) || raise ArgumentError, "idempotent: expected true or false, got #{inspect(idempotent)}"
 
-    settings = %{deadline: deadline(options[:timeout]), idempotent: options[:idempotent], node: node}
+    settings = %{deadline: deadline(options[:timeout]), idempotent: idempotent, node: node}
     dispatch(Map.merge(request, settings), [], nil)
   end
 

@@ -104,7 +104,8 @@ defmodule Tsunagi.Store do
   def put(store, key, value, options \\ []), do: write(store, {:put, key, value}, options)
 
   @doc """
-  Returns the value of a key. If it has none, writes the result of `fun` with the options of `put/4`.
+  Returns the value of a key. If it has none, writes the result of `fun` with the `:ttl` and `:durability` options of
+  `put/4`.
 
   Concurrent callers may each run `fun`, but only the first write succeeds, and the others return its value.
 
@@ -116,6 +117,9 @@ defmodule Tsunagi.Store do
   def get_or_put(store, key, fun, options \\ []) when is_function(fun, 0) do
     Keyword.has_key?(options, :stale) &&
       raise ArgumentError, "get_or_put/4 never refreshes a stale value: use only :ttl"
+
+    # The store only sees the options on a miss.
+    Keyword.validate!(options, [:timeout, :ttl, :durability])
 
     with :error <- get(store, key, Keyword.take(options, [:timeout])) do
       value = fun.()

@@ -64,11 +64,11 @@ defmodule NodeJS do
   Calls a function, and returns `{:ok, result}` or `{:error, message}`.
 
   The options are `:timeout` (default 30,000 ms) and the pool's `:name`. `:binary` and `:esm` are accepted for
-  compatibility, but are unnecessary and ignored.
+  compatibility, but are unnecessary and ignored. Unlike in `nodejs`, any other option raises an `ArgumentError`.
   """
   @spec call(function_path, [term], keyword) :: {:ok, term} | {:error, String.t() | {:node_js_worker_exit, term}}
   def call(function, args \\ [], options \\ []) do
-    options = [name: Supervisor] |> Keyword.merge(options) |> Keyword.take([:name, :timeout])
+    options = options |> Keyword.validate!([:timeout, :binary, :esm, name: Supervisor]) |> Keyword.drop([:binary, :esm])
 
     with {:error, error} <- JS.request(function, args, options, :json) do
       case error.reason do

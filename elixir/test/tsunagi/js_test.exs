@@ -40,19 +40,12 @@ defmodule Tsunagi.JSTest do
       assert {:ok, 3} = {"functions.mjs", :add} |> JS.async([1, 2], name: context.name) |> Task.await()
     end
 
-    test "logs one warning for each unknown option, as does a stream", context do
-      log =
-        ExUnit.CaptureLog.capture_log(fn ->
-          calls = for _ <- 1..20, do: JS.async({"functions.mjs", :add}, [1, 2], name: context.name, timout: 1)
-          assert Enum.uniq(Task.await_many(calls, 30_000)) == [{:ok, 3}]
-          assert call(:add, [1, 2], context, timeout: 30_000) == {:ok, 3}
-
-          JS.stream!({"functions.mjs", :echo}, [[1]], name: context.name, bufer: 1)
-          :sys.get_state(context.name)
-        end)
-
-      assert Regex.scan(~r/unknown option (\S+) in a call to \{"functions.mjs", (\S+)\}/, log, capture: :all_but_first) ==
-               [[":timout", ":add"], [":bufer", ":echo"]]
+    test "raises for an unknown option in the calling process, as does a stream", context do
+      for start <- [&JS.call/3, &JS.call!/3, &JS.async/3, &JS.stream!/3] do
+        assert_raise ArgumentError, ~r/unknown keys \[:timout\]/, fn ->
+          start.({"functions.mjs", :add}, [1, 2], name: context.name, timout: 1)
+        end
+      end
     end
 
     test "keeps text, bytes, numbers of any size, lists and maps", context do
