@@ -1,9 +1,9 @@
 import { randomUUID } from 'node:crypto'
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
-import { rejectUnknownOptions } from '../base/options.ts'
+import { withDefaults } from '../base/options.ts'
 import type { CallRouter } from '../calls/caller/call-attempts.ts'
-import { CALL_OPTIONS, type CallSettings } from '../calls/caller/call-settings.ts'
+import type { CallSettings } from '../calls/caller/call-settings.ts'
 import { createStub } from '../calls/caller/intercepted-call.ts'
 import { createProxy } from '../calls/protocol/proxy.ts'
 import { encodeValue } from '../calls/protocol/wire.ts'
@@ -81,9 +81,8 @@ export class NodeActors implements CallRouter<ActorCall> {
 
   /** See `node.stopActor` and `node.deleteActor`. */
   async stop(className: string, id: string, deletes: boolean, options: ActorOptions): Promise<void> {
-    // The spread below would hide a number that was passed in place of the options.
-    rejectUnknownOptions(options ?? {}, CALL_OPTIONS)
-    await this.#manage(className, id, deletes ? DELETE_METHOD : STOP_METHOD, { timeout: 2 * STUCK_TURN_MS, ...options })
+    const method = deletes ? DELETE_METHOD : STOP_METHOD
+    await this.#manage(className, id, method, withDefaults(options, { timeout: 2 * STUCK_TURN_MS }))
   }
 
   #manage(className: string, id: string, method: string, options: ActorOptions): Promise<unknown> {

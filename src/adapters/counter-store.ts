@@ -1,4 +1,5 @@
 import { hasCode } from '../base/errors.ts'
+import { withDefaults } from '../base/options.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
@@ -25,7 +26,7 @@ export class CounterStore {
 
   /** @throws like `node.store` */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions) {
-    this.open = openStore(node, { lag: LAG_MS, ...options })
+    this.open = openStore(node, withDefaults(options, { lag: LAG_MS }))
   }
 
   async use<T>(operation: (store: Store) => Promise<T>): Promise<T> {

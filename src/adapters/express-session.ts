@@ -3,7 +3,7 @@ import { callbackify } from 'node:util'
 import type { SessionData, Store as SessionStoreType } from 'express-session'
 import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
-import { rejectPositionalTtl } from '../base/options.ts'
+import { rejectPositionalTtl, withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import { noChange, type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
 import { lifetime, remainingMs } from './expiry.ts'
@@ -81,7 +81,7 @@ export class TsunagiSessionStore extends SessionStore {
     const { ttl, consistent, ...storeOptions } = options
     this.#ttlMs = milliseconds(ttl, 'ttl') ?? DEFAULT_TTL_MS
     this.#access = new OrderedAccess(options)
-    this.#open = openStore(node, { name: 'express-session', binaries: 'string', ...storeOptions })
+    this.#open = openStore(node, withDefaults(storeOptions, { name: 'express-session', binaries: 'string' }))
   }
 
   override get(id: string, done?: Callback<SessionData | null>): Promise<SessionData | null> {

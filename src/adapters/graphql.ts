@@ -2,6 +2,7 @@ import { createRequire } from 'node:module'
 import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
+import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Delivery, PubSub, PubSubOptions, Subscription } from '../pubsub/index.ts'
 import { text } from './input.ts'
@@ -16,7 +17,7 @@ const { PubSubEngine } = requireOptional<typeof import('graphql-subscriptions')>
 /** Options for {@link TsunagiPubSub}: the `node.pubsub` options, plus `name`. */
 export interface TsunagiPubSubOptions extends PubSubOptions {
   /** The name of the pub/sub. Nodes that use the same name share events. Default `'graphql'`. */
-  readonly name?: string
+  readonly name?: string | undefined
 }
 
 /**
@@ -52,7 +53,7 @@ export class TsunagiPubSub extends PubSubEngine {
     this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
     this.#opened = withNode(node, (node) => ({
       node,
-      pubsub: node.pubsub(name, { binaries: 'string', ...options }),
+      pubsub: node.pubsub(name, withDefaults(options, { binaries: 'string' })),
       discovered: node.discovered(),
     }))
   }

@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { TsunagiError } from '../base/errors.ts'
 import { checkPackage } from '../base/optional-package.ts'
-import { MIN_TIMESTAMP_MS, rejectPositionalTtl } from '../base/options.ts'
+import { MIN_TIMESTAMP_MS, rejectPositionalTtl, withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, Values } from '../store/index.ts'
 import { lifetime, toApplicationTime } from './expiry.ts'
@@ -63,7 +63,7 @@ export class KeyvTsunagi extends EventEmitter {
     rejectPositionalTtl(options)
     const { consistent, ...storeOptions } = options
     this.#access = new OrderedAccess(options)
-    this.#open = openStore(node, { name: 'keyv', ...JSON_TERMS, ...storeOptions })
+    this.#open = openStore(node, withDefaults(storeOptions, { name: 'keyv', ...JSON_TERMS }))
   }
 
   /**

@@ -33,22 +33,22 @@ export interface TsunagiClientOptions<Node = TsunagiNode> {
   /** Returned by `startNode`, with or without `await`. */
   readonly node: Node
   /** Clients send only to servers with the same name. Default `'nestjs'`. */
-  readonly name?: string
+  readonly name?: string | undefined
   /**
    * A pub/sub engine that carries the messages, such as `nats()`. Clients and servers must use the same one. Default:
    * the connections between nodes.
    */
-  readonly engine?: EngineFactory
-  readonly serializer?: Serializer
-  readonly deserializer?: Deserializer
+  readonly engine?: EngineFactory | undefined
+  readonly serializer?: Serializer | undefined
+  readonly deserializer?: Deserializer | undefined
 }
 
 /** Options for {@link TsunagiServer}. The server also accepts a promise of a node. */
 export interface TsunagiServerOptions<Node = TsunagiNode> extends TsunagiClientOptions<Node> {
   /** Whether `close` waits for in-flight handlers. Requires Nest 12. Default false. */
-  readonly gracefulShutdown?: boolean
+  readonly gracefulShutdown?: boolean | undefined
   /** How long `close` waits for in-flight handlers, in milliseconds. Default 10,000. */
-  readonly gracePeriod?: number
+  readonly gracePeriod?: number | undefined
 }
 
 /** Transport ID that restricts a handler to {@link TsunagiServer}: `@MessagePattern('sum', TSUNAGI)`. */

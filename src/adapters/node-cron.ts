@@ -1,5 +1,6 @@
 import { shutdownOf, withNode } from '../base/node-argument.ts'
 import { checkPackage } from '../base/optional-package.ts'
+import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import { StoreError, type StoreOptions } from '../store/index.ts'
 import { milliseconds, storeKey } from './input.ts'
@@ -29,7 +30,7 @@ export function createRunCoordinator(
   node: TsunagiNode | Promise<TsunagiNode>,
   options: StoreOptions = {},
 ): TsunagiRunCoordinator {
-  const opened = openStore(node, { name: 'node-cron', ...options })
+  const opened = openStore(node, withDefaults(options, { name: 'node-cron' }))
   /** The runs that this node is claiming or running. */
   const runs: string[] = []
   let isLeaving = false

@@ -8,7 +8,7 @@ export interface ConsistentStoreOptions extends StoreOptions {
    * to the loader. If the loader does not reply, the read fails with `ERR_TIMEOUT`. If false, reads use this process's
    * copy, which can be stale. `'strict'` means the same as `true`. Default: true, unless `lag` is set.
    */
-  readonly consistent?: boolean | 'strict'
+  readonly consistent?: boolean | 'strict' | undefined
 }
 
 type Mode = 'shared' | 'exclusive'

@@ -1,4 +1,5 @@
 import { checkPackage } from '../base/optional-package.ts'
+import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Counter, Store, StoreOptions, Values } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
@@ -10,7 +11,7 @@ checkPackage('express-rate-limit', 'tsunagi/rate-limit')
 /** Options for {@link TsunagiRateLimitStore}: the `node.store` options, plus `prefix`. */
 export interface TsunagiRateLimitOptions extends StoreOptions {
   /** Key prefix. Each rate limiter needs a unique prefix to keep its counters separate. Default `'rl:'`. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
 }
 
 /** A client's hit count, and the time when the count resets. */
@@ -41,7 +42,7 @@ export class TsunagiRateLimitStore {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix, ...options }: TsunagiRateLimitOptions = {}) {
-    this.#counters = new CounterStore(node, { name: 'rate-limit', ...options })
+    this.#counters = new CounterStore(node, withDefaults(options, { name: 'rate-limit' }))
     this.prefix = text(prefix ?? 'rl:')
   }
 

@@ -2,6 +2,7 @@ import { createRequire } from 'node:module'
 import type { RateLimiterAbstract, RateLimiterRes as Result } from 'rate-limiter-flexible'
 import { OptionError } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
+import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
@@ -24,7 +25,7 @@ export interface RateLimiterTsunagiOptions
   /** Returned by `startNode`, with or without `await`. */
   readonly storeClient: TsunagiNode | Promise<TsunagiNode>
   /** Options of `node.store`. `name` is `rate-limiter-flexible` by default. */
-  readonly store?: StoreOptions
+  readonly store?: StoreOptions | undefined
 }
 
 /** A key's consumed points, and the milliseconds until they expire (-1 if they never do). */
@@ -46,7 +47,7 @@ export class RateLimiterTsunagi extends RateLimiterStore {
   /** @throws like `node.store` */
   constructor({ store, ...options }: RateLimiterTsunagiOptions) {
     super(options)
-    this.#counters = new CounterStore(options.storeClient, { name: 'rate-limiter-flexible', ...store })
+    this.#counters = new CounterStore(options.storeClient, withDefaults(store ?? {}, { name: 'rate-limiter-flexible' }))
   }
 
   /** Converts points that are given as a string, which the base class would concatenate to its limit. */

@@ -37,9 +37,9 @@ export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
    * The name of the pub/sub that connects the servers. Two applications in one cluster need different names. Default
    * `'socket.io'`.
    */
-  readonly name?: string
+  readonly name?: string | undefined
   /** The engine of that pub/sub, such as `nats()`. Default `mesh()`: the links between the nodes. */
-  readonly engine?: EngineFactory
+  readonly engine?: EngineFactory | undefined
 }
 
 /**

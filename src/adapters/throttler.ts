@@ -1,4 +1,5 @@
 import { checkPackage } from '../base/optional-package.ts'
+import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
 import { CounterStore } from './counter-store.ts'
@@ -34,7 +35,7 @@ export class TsunagiThrottlerStorage {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions = {}) {
-    this.#counters = new CounterStore(node, { name: 'throttler', ...options })
+    this.#counters = new CounterStore(node, withDefaults(options, { name: 'throttler' }))
   }
 
   /**

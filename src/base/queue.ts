@@ -5,7 +5,7 @@ import { addAbortCallback, removeAbortCallback } from './wait.ts'
 /** Options for {@link AsyncQueue}. */
 export interface QueueOptions {
   /** The maximum number of items buffered for a slow reader. When full, the oldest item is dropped. Default 1000. */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
   /** @internal The maximum estimated size of the buffered items, unless there is only one. Default 256 MiB. */
   readonly maxBytes?: number
   /** Stops the iteration when aborted. */

@@ -7,7 +7,7 @@ export interface WaitOptions {
    * How long to wait, in milliseconds, before rejecting with `ERR_TIMEOUT`. Default 5000; `Infinity` disables the
    * timeout.
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Stops the wait, which rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
 }

@@ -237,9 +237,9 @@ export type MethodSchemas<Api, Hidden = never> = {
   ) => infer Result
     ? {
         /** Validates the list of arguments before the method runs. */
-        readonly args?: StandardSchemaV1<unknown, Readonly<SchemaArguments<Args>>>
+        readonly args?: StandardSchemaV1<unknown, Readonly<SchemaArguments<Args>>> | undefined
         /** Validates the result, or each item of a stream, before it is sent. */
-        readonly result?: StandardSchemaV1<unknown, SentResult<Result>>
+        readonly result?: StandardSchemaV1<unknown, SentResult<Result>> | undefined
       }
     : never
 }

@@ -29,38 +29,38 @@ export interface TopologyOptions {
    * Delay between the end of one lookup and the start of the next. Default 5000. With `Infinity`, the topology looks up
    * and connects once, and after that only on request; lost connections are not restored.
    */
-  readonly interval?: number
+  readonly interval?: number | undefined
   /** Timeout for one lookup, or for the first answer from a watch. Default 5000. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /**
    * Selects the nodes to connect to, using the name returned by `mapName`. A visible node also applies it to nodes that
    * it learns about from peers, and connects to any that a topology accepts. Default: all nodes.
    */
-  readonly filter?: (name: string, node: FoundNode) => boolean
+  readonly filter?: ((name: string, node: FoundNode) => boolean) | undefined
   /**
    * Converts a found name to the node's real name, for example `(name) => name.replace('@ip-', '@')`. Default: no
    * change.
    */
-  readonly mapName?: (name: string, node: FoundNode) => string
+  readonly mapName?: ((name: string, node: FoundNode) => string) | undefined
   /** Whether to dial nodes that the strategy marks as hidden, such as C and Java nodes. Default false. */
-  readonly hidden?: boolean
+  readonly hidden?: boolean | undefined
   /**
    * Whether to disconnect a previously discovered node once it has been missing from complete answers for `after` ms. A
    * failed or partial answer never prunes. A node is also kept while `connectTo`, `node.connect` or another topology
    * needs it. A node is disconnected only once: if it reconnects afterward, the new link stays open. Default `'never'`:
    * the link stays open, but is not reestablished if it is lost.
    */
-  readonly prune?: 'never' | { readonly after: number }
+  readonly prune?: 'never' | { readonly after: number } | undefined
   /**
    * Replaces Tsunagi's own connection logic, to support another distribution protocol. Requires `list`. Each refresh
    * calls it once for every node that `list` omits, with up to 32 concurrent calls and a limit of `timeout` ms each.
    * Throw or return false to signal failure.
    */
-  readonly connect?: (node: FoundNode, context: OwnFunctionContext) => unknown
+  readonly connect?: ((node: FoundNode, context: OwnFunctionContext) => unknown) | undefined
   /** Replaces Tsunagi's own disconnect logic for `prune`. Signals failure in the same way as `connect`. */
-  readonly disconnect?: (name: string, context: OwnFunctionContext) => unknown
+  readonly disconnect?: ((name: string, context: OwnFunctionContext) => unknown) | undefined
   /** Returns the names of the connected nodes instead of `node.nodes()`. */
-  readonly list?: (context: OwnFunctionContext) => Promise<Iterable<string>> | Iterable<string>
+  readonly list?: ((context: OwnFunctionContext) => Promise<Iterable<string>> | Iterable<string>) | undefined
 }
 
 /** Options to change. Setting an option to undefined resets it to its default. */

@@ -15,16 +15,16 @@ export interface LoadConfigOptions {
    * Path of the file. The extension `.config` means an Erlang `sys.config`. Default: `TSUNAGI_CONFIG`, then the first
    * of `tsunagi.config.js`, `.mjs`, `.cjs`, `.ts` and `.json` that exists in `cwd`, then none.
    */
-  readonly file?: string
+  readonly file?: string | undefined
   /** The base directory for relative paths. Default: the working directory. */
-  readonly cwd?: string
+  readonly cwd?: string | undefined
   /**
    * Path of a TLS option file in the format of `erl -ssl_dist_optfile`. Replaces the `tls` option, except for its
    * `requireName` and `allowedNames`. Default: `TSUNAGI_SSL_DIST_OPTFILE`, then none.
    */
-  readonly sslDistOptfile?: string
+  readonly sslDistOptfile?: string | undefined
   /** Default: `process.env`. */
-  readonly env?: Readonly<Record<string, string | undefined>>
+  readonly env?: Readonly<Record<string, string | undefined>> | undefined
 }
 
 /** The result of {@link loadConfig}. */

@@ -5,13 +5,13 @@ import type { VersionGate } from './version-gate.ts'
 /** Options for `node.isReady()`. */
 export interface ReadinessOptions {
   /** How many other nodes must be connected. Default: none, once the node has looked for them. */
-  readonly nodes?: number
+  readonly nodes?: number | undefined
   /**
    * Whether stores with `members` must have caught up once too, so that a rolling update keeps their quorum. A member
    * also waits up to 45 s until it is connected to every other member. All members must then be started without waiting
    * for each other's readiness. A member whose disk has failed is unready while the others have a loader. Default false.
    */
-  readonly quorum?: boolean
+  readonly quorum?: boolean | undefined
 }
 
 /** Something that a node needs before it can serve traffic, such as a store's data. */

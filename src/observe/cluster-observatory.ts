@@ -43,11 +43,11 @@ export interface ObservatoryOptions {
   /**
    * Allows viewers to ping, connect and disconnect nodes, and to refresh, pause and resume topologies. Default false.
    */
-  readonly actions?: boolean
+  readonly actions?: boolean | undefined
   /** Allows viewers to read the messages of topics. Default true. */
-  readonly tail?: boolean
+  readonly tail?: boolean | undefined
   /** Returns milliseconds since 1970. Default: `Date.now`. */
-  readonly wallClock?: () => number
+  readonly wallClock?: (() => number) | undefined
 }
 
 /** The polling interval, with and without listeners. */

@@ -19,20 +19,20 @@ const MIN_WAIT_MS = 10
 /** Options of {@link openTelemetry}. */
 export interface OpenTelemetryOptions {
   /** Creates the tracer. Default: the global provider. */
-  readonly tracerProvider?: TracerProvider
+  readonly tracerProvider?: TracerProvider | undefined
   /**
    * Writes the trace context into calls and reads it from them. Default: the global propagator, usually W3C Trace
    * Context.
    */
-  readonly propagator?: TextMapPropagator
+  readonly propagator?: TextMapPropagator | undefined
   /**
    * Also sends the trace context to BEAM nodes, where `Tsunagi.Trace` from the Elixir package continues the trace. It
    * travels as a `seq_trace` token, which OTP passes on with every message that the called process sends until it next
    * receives one. Default false.
    */
-  readonly beam?: boolean
+  readonly beam?: boolean | undefined
   /** Also records the messages and stacks of errors, which often quote arguments. Default false. */
-  readonly errorMessages?: boolean
+  readonly errorMessages?: boolean | undefined
 }
 
 /**

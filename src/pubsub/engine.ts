@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
+import type { Defined } from '../base/options.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Atom, DecodeOptions, Term, TermOptions } from '../erlang/term/index.ts'
 import type { LocalNode } from '../node/local-node.ts'
@@ -93,9 +94,9 @@ export interface ResolvedPubSubOptions {
   readonly capacity: number
   readonly overflow: Overflow
   /** Undefined if this node does not retain values. */
-  readonly retain: Required<RetainOptions> | undefined
+  readonly retain: Defined<RetainOptions> | undefined
   readonly dispatchers: ReadonlyMap<string, Dispatcher>
-  readonly terms: Required<TermOptions>
+  readonly terms: Defined<TermOptions>
 }
 
 /** The parts of the local node that engines can use. */
@@ -144,7 +145,7 @@ export interface ReadyOptions extends WaitOptions {
    * The number of other nodes to wait for. Default 1 for the mesh, 0 for an engine with a connection. See
    * `pubsub.ready`.
    */
-  readonly nodes?: number
+  readonly nodes?: number | undefined
 }
 
 /**

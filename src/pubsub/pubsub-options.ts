@@ -13,23 +13,23 @@ export interface PubSubOptions extends TermOptions {
    * Carries messages between nodes. Default `mesh()`: the node's own links, compatible with Phoenix.PubSub's PG2
    * adapter.
    */
-  readonly engine?: EngineFactory
+  readonly engine?: EngineFactory | undefined
   /** Only broadcast: other nodes send no messages here, and `subscribe` throws `ERR_UNSUPPORTED`. Default false. */
-  readonly publishOnly?: boolean
+  readonly publishOnly?: boolean | undefined
   /** The number of messages that a message stream buffers for a slow reader. Default 1024. */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
   /**
    * The policy when that buffer is full: drop the new message (`'drop-newest'`, default), drop the oldest message
    * (`'drop-oldest'`), or close the subscription (`'close'`).
    */
-  readonly overflow?: Overflow
+  readonly overflow?: Overflow | undefined
   /** Limits of the retained values kept on this node; `false` keeps none. */
-  readonly retain?: RetainOptions | false
+  readonly retain?: RetainOptions | false | undefined
   /**
    * This node's dispatchers by module name: `{ 'Elixir.MyApp.Dispatcher': (recipients, delivery) => … }`. The
    * Phoenix.PubSub and Phoenix.Channel.Server dispatchers are built in.
    */
-  readonly dispatchers?: Readonly<Record<string, Dispatcher>>
+  readonly dispatchers?: Readonly<Record<string, Dispatcher>> | undefined
 }
 
 export const checkCapacity = integer(1, 2 ** 24)
@@ -113,14 +113,14 @@ export interface SubscribeOptions extends DecodeOptions {
    * Whether the topic is a pattern: `*` matches any characters, including none, and `\` makes the next character
    * literal. Default false, because a topic can contain a star.
    */
-  readonly pattern?: boolean
+  readonly pattern?: boolean | undefined
   /** A value for dispatchers, see {@link Recipient}. */
   readonly metadata?: unknown
   /**
    * Deliver the last value that was broadcast with `retain`: before `subscribe` returns if this node has it, otherwise
    * as soon as another node sends it. Default false.
    */
-  readonly replay?: boolean
+  readonly replay?: boolean | undefined
   /** Closes the subscription when aborted. */
   readonly signal?: AbortSignal | undefined
 }
@@ -130,9 +130,9 @@ export interface StreamOptions extends SubscribeOptions {
   /**
    * Messages buffered for a slow reader. Default: the pub/sub's. `limits.mailboxBytes` also limits their total size.
    */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
   /** The policy when the buffer is full. Default: the pub/sub's. */
-  readonly overflow?: Overflow
+  readonly overflow?: Overflow | undefined
 }
 
 /** Options for a subscription that calls a function. */
@@ -153,11 +153,11 @@ export interface BroadcastOptions {
    * The module that dispatches the message on each node, such as `Elixir.Phoenix.Channel.Server`. BEAM nodes without
    * this module do not get the message. Default: the Phoenix.PubSub dispatcher.
    */
-  readonly dispatcher?: Atom | string
+  readonly dispatcher?: Atom | string | undefined
   /**
    * Keep the message as the last value of its topic on all Tsunagi nodes, for subscriptions with `replay`. If two
    * broadcasts are concurrent, the one with the later publisher timestamp wins on every node. Broadcasting `undefined`
    * removes the value. Default false.
    */
-  readonly retain?: boolean
+  readonly retain?: boolean | undefined
 }

@@ -3,7 +3,7 @@ import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownEvents } from '../base/events.ts'
 import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
-import { instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
+import { instance, integer, plainObject, rejectUnknownOptions, string, withDefaults } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import { checkSchema, type StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import { Pid, type Sendable, type Term } from '../erlang/term/index.ts'
@@ -232,7 +232,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    *
    * @throws OptionError
    */
-  unsubscribe(topic: string, options: { readonly to?: Pid } = {}): number {
+  unsubscribe(topic: string, options: { readonly to?: Pid | undefined } = {}): number {
     checkTopic(topic)
     plainObject(options, 'options', 'an object of options')
     rejectUnknownOptions(options, ['to'])
@@ -340,7 +340,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     rejectUnknownOptions(options, WAIT_OPTIONS)
     options.signal?.throwIfAborted()
     this.#assertOpen()
-    await this.#engine.drained({ timeout: Number.POSITIVE_INFINITY, ...options })
+    await this.#engine.drained(withDefaults(options, { timeout: Number.POSITIVE_INFINITY }))
   }
 
   /**
@@ -374,7 +374,9 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /** Returns all events from now on as an async iterator, which buffers up to 1,000 events for a slow reader. */
-  events(options: { readonly signal?: AbortSignal } = {}): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
+  events(
+    options: { readonly signal?: AbortSignal | undefined } = {},
+  ): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
     rejectUnknownOptions(options, ['signal'])
     this.#assertOpen()
     return this.#reports.events(options.signal)

@@ -1,3 +1,4 @@
+import type { Defined } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import { encodeTerm } from '../erlang/term/encode.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
@@ -15,9 +16,9 @@ export interface RetainedStamp {
 /** Limits of the retained values that a node keeps. The first eviction by a limit that you have not set logs a warning. */
 export interface RetainOptions {
   /** The maximum number of topics with a retained value. Beyond that, the oldest value is evicted. Default 1000. */
-  readonly topics?: number
+  readonly topics?: number | undefined
   /** The maximum encoded size of all retained values, in bytes. Default 16 MiB. */
-  readonly bytes?: number
+  readonly bytes?: number | undefined
 }
 
 /** A retained value. */
@@ -41,7 +42,7 @@ const CLEARED = encodeTerm(undefined, { forTsunagi: true }).bytes
  * change them. The value with the greatest {@link RetainedStamp} wins, so all nodes end up with the same one.
  */
 export class RetainedValues {
-  readonly #limits: Required<RetainOptions>
+  readonly #limits: Defined<RetainOptions>
   readonly #wall: () => number
   readonly #onEvicted: ((topic: string, limit: keyof RetainOptions) => void) | undefined
   /** In the order they were stored. */
@@ -54,7 +55,7 @@ export class RetainedValues {
    * @param onEvicted called when a limit costs a topic its value
    */
   constructor(
-    limits: Required<RetainOptions>,
+    limits: Defined<RetainOptions>,
     wall: () => number = wallClock,
     onEvicted?: (topic: string, limit: keyof RetainOptions) => void,
   ) {

@@ -59,33 +59,33 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
    * `TSUNAGI_COOKIE`. `startNode` then resolves after the first lookup and its connections, or after 2 s. See
    * `docs/clusters/nodes.md`. Default: none.
    */
-  readonly cluster?: string | ClusterOptions
+  readonly cluster?: string | ClusterOptions | undefined
   /** Discovery topologies, by name: `{ app: { strategy: localEpmd() } }`. See `docs/clusters/discovery.md`. Default: none. */
-  readonly topologies?: Readonly<Record<string, TopologyOptions>>
+  readonly topologies?: Readonly<Record<string, TopologyOptions>> | undefined
   /**
    * Serves a web page that shows the whole cluster, health checks, and metrics, at `http://127.0.0.1:<port>`:
    * `{ port: 4040 }`. See `docs/operate/monitoring.md`. Default: none.
    */
-  readonly dashboard?: DashboardOptions
+  readonly dashboard?: DashboardOptions | undefined
   /**
    * Whether dashboards on other nodes can see this node's state: its connections, processes, topics and store keys, but
    * no messages or values. With `{ actions: true }` they can also act on it; with `false` they see nothing. See
    * `docs/operate/monitoring.md`. Default true.
    */
-  readonly observable?: boolean | Observable
+  readonly observable?: boolean | Observable | undefined
   /**
    * Traces the node's calls, with `openTelemetry()` from `tsunagi/observe`. See `docs/operate/monitoring.md`. Default: none.
    */
-  readonly tracing?: Tracing
+  readonly tracing?: Tracing | undefined
   /** Opens a store with the node, like `node.store`. Default: none. */
-  readonly store?: StoreOptions
+  readonly store?: StoreOptions | undefined
   /**
    * Where all stores of this node keep their data, including the adapters' stores: `{ engine: postgres(url) }`,
    * `{ directory }`, `{ members }`, or a `postgres://`, `redis://` or `file:` URL, or `memory:`. A store's own
    * options take precedence. Default: the URL in `TSUNAGI_STORE`, or else a directory in
    * `$XDG_STATE_HOME/tsunagi` or `~/.local/state/tsunagi`. Size-limited stores and tests default to memory.
    */
-  readonly stores?: StoreDefaults | string | URL
+  readonly stores?: StoreDefaults | string | URL | undefined
 }
 
 /**

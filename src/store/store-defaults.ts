@@ -11,11 +11,11 @@ export interface StoreDefaults {
    * The engine, such as `postgres(url)`. A store stays on `mesh()` if it sets an option that this engine does not
    * support: `directory`, `members`, `loader`, `maxEntries` or `maxBytes`.
    */
-  readonly engine?: EngineFactory
+  readonly engine?: EngineFactory | undefined
   /** A directory in which each store gets its own subdirectory, named after the store. */
-  readonly directory?: string
+  readonly directory?: string | undefined
   /** The voting nodes of each store. See {@link StoreOptions.members}. */
-  readonly members?: readonly string[]
+  readonly members?: readonly string[] | undefined
 }
 
 const RULES = { engine: [engine<EngineFactory>], directory: [string], members: [nodeNames] } as const

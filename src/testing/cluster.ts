@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { every, systemClock, type Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, integer, plainObject, resolveOptions } from '../base/options.ts'
+import { boolean, integer, plainObject, resolveOptions, withDefaults } from '../base/options.ts'
 import { type StartOptions, TsunagiNode } from '../start/tsunagi-node.ts'
 import { mesh } from '../store/index.ts'
 import { type Host, MemoryNetwork } from './memory-network.ts'
@@ -21,7 +21,7 @@ export interface PartitionOptions {
    * Stalls the connections instead of resetting them, like a cut cable. Nodes then notice the partition only through
    * their timeouts. Default false.
    */
-  readonly silent?: boolean
+  readonly silent?: boolean | undefined
 }
 
 interface Member {
@@ -92,7 +92,7 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
    */
   async add(options: TestClusterOptions = {}): Promise<TsunagiNode> {
     if (this.#isClosed) throw new TsunagiError('ERR_CLOSED', 'the test cluster is closed')
-    const given = { ...this.#options, ...checkOptions(options) }
+    const given = withDefaults(checkOptions(options), this.#options)
     const cookie = given.cookie ?? this.#cookie
     // Without an engine, TSUNAGI_STORE would apply, and it may name a real database.
     const stores =

@@ -1,4 +1,4 @@
-import { rejectUnknownOptions } from '../base/options.ts'
+import { type Optional, rejectUnknownOptions } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import { type ProviderCall, runInContext, type ServedCall } from '../calls/context/current-call.ts'
 
@@ -11,7 +11,7 @@ import { type ProviderCall, runInContext, type ServedCall } from '../calls/conte
  * @example
  * await withCurrentCall({ meta: { user: 'ada' } }, () => orders.list())
  */
-export function withCurrentCall<T>(call: Partial<ProviderCall>, work: () => T): T {
+export function withCurrentCall<T>(call: Optional<ProviderCall>, work: () => T): T {
   rejectUnknownOptions(call, ['caller', 'module', 'actorId', 'method', 'args', 'meta', 'signal', 'deadline'])
   const { deadline = Number.POSITIVE_INFINITY, signal = new AbortController().signal } = call
   const served: ServedCall = {

@@ -8,19 +8,19 @@ import { FakeClock } from './fake-clock.ts'
 /** Options for {@link strategyContext}. */
 export interface StrategyContextOptions {
   /** The node's name. Default `self@127.0.0.1`. */
-  readonly self?: string
+  readonly self?: string | undefined
   /** Default `a secret`. */
-  readonly cookie?: string
+  readonly cookie?: string | undefined
   /** Default `test`. */
-  readonly topology?: string
+  readonly topology?: string | undefined
   /** The node's own EPMD. Default: none. */
-  readonly epmd?: { readonly host?: string; readonly port: number }
+  readonly epmd?: { readonly host?: string | undefined; readonly port: number } | undefined
   /** Default: a signal that never aborts. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** Default: a {@link FakeClock}. */
-  readonly clock?: Clock
+  readonly clock?: Clock | undefined
   /** Default: a silent logger. */
-  readonly logger?: Logger
+  readonly logger?: Logger | undefined
 }
 
 /** Creates the context that a topology passes to its strategy, without starting a node. @throws OptionError */

@@ -39,7 +39,7 @@ export type RemoteActor<A extends Actor> = Remote<A, ActorMember<A>>
 /** Options of `node.actor`. They apply to each call. */
 export interface ActorOptions extends TypedCallOptions {
   /** How long a call may take, in milliseconds, including any failover. Default 15,000, and at most 300,000. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
 }
 
 /** The node that hosts an actor, as returned by `startNode`. */

@@ -1,5 +1,12 @@
 import { OptionError } from '../../base/errors.ts'
-import { boolean, integer, rejectArgument, rejectSecondArgument, resolveOptions } from '../../base/options.ts'
+import {
+  boolean,
+  integer,
+  rejectArgument,
+  rejectSecondArgument,
+  rejectUndefinedCondition,
+  resolveOptions,
+} from '../../base/options.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { LAST_CHARACTER } from '../../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
@@ -19,8 +26,8 @@ const LIST_RULES = {
 
 /** Options of {@link ActorStorage.list}. A key must satisfy all of them. */
 export interface StorageListOptions {
-  /** Only keys that start with this string. */
-  readonly prefix?: string | undefined
+  /** Only keys that start with this string. An explicit `undefined` is refused. */
+  readonly prefix?: string
   /** The lower bound, which is included. */
   readonly start?: string | undefined
   /** The upper bound, which is excluded. */
@@ -103,6 +110,7 @@ export class StorageSection implements ActorStorage {
 
   async list<T>(options: StorageListOptions = {}): Promise<Map<string, T>> {
     const { prefix, reverse, limit, ...bounds } = resolveOptions(options, 'options such as { prefix }', LIST_RULES)
+    rejectUndefinedCondition(options, 'prefix', 'match every key', "Pass '' if that is intended")
     const start = this.#letter + [prefix, bounds.start].sort(compareKeys)[1]
     const end = this.#letter + [prefix + LAST_CHARACTER, bounds.end].sort(compareKeys)[0]
 

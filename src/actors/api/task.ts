@@ -1,5 +1,12 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, fn, instance, rejectSecondArgument, resolveOptions } from '../../base/options.ts'
+import {
+  boolean,
+  fn,
+  instance,
+  rejectSecondArgument,
+  rejectUndefinedCondition,
+  resolveOptions,
+} from '../../base/options.ts'
 import { Actor, contextOf } from './actor.ts'
 import { rejectEarlyTime, rejectOptionsAsData, rejectTimestampDelay } from './argument-checks.ts'
 import type { TaskBackend, TaskDefinition, TaskRun } from './task-backend.ts'
@@ -109,10 +116,9 @@ export function tasksOf(actor: Actor): TaskBackend {
 
 /** A time that is present but undefined, as in `{ at: order.expiresAt }`, would make the task due immediately. */
 function rejectUndefinedTime(options: ScheduleOptions): void {
-  const name = ['at', 'delay'].find((it) => it in options)
-  if (name === undefined) return
-  const message = `${name}: undefined would run the task immediately. If that is intended, leave the option out`
-  throw new OptionError(name, undefined, '', message)
+  for (const name of ['at', 'delay'] as const) {
+    rejectUndefinedCondition(options, name, 'run the task immediately', 'Pass `delay: 0` if that is intended')
+  }
 }
 
 function checkTime(value: unknown, option: string): number {

@@ -1,5 +1,12 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, duration, plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import {
+  boolean,
+  duration,
+  plainObject,
+  rejectUnknownOptions,
+  withDefaults,
+  withoutUndefined,
+} from '../../base/options.ts'
 import { checkErrorDetails, type ErrorDetails } from '../../calls/protocol/errors.ts'
 import { checkQueue } from '../../calls/provider/limiter.ts'
 import { PROVIDER_OPTIONS, type ProviderOptions } from '../../calls/provider/methods.ts'
@@ -30,41 +37,43 @@ export type CheckedActors<Classes extends ActorClasses> = {
 /** Options of `node.hostActors`. */
 export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> extends ProviderOptions {
   /** How many calls may wait for one actor. Others fail with `ERR_OVERLOADED`. Default: only `limits.actorMailbox`. */
-  readonly queue?: number
+  readonly queue?: number | undefined
   /** Milliseconds without a call after which an actor stops, or `Infinity`. Default 60,000. */
-  readonly idleTimeout?: number
+  readonly idleTimeout?: number | undefined
   /** Whether live actors move to newer hosts, until the hosts are even. Default true. */
-  readonly rebalance?: boolean
+  readonly rebalance?: boolean | undefined
   /**
    * Milliseconds after which a method or hook fails with `ERR_TIMEOUT`. The actor then restarts from its committed
    * state. Default `Infinity`.
    */
-  readonly turnTimeout?: number
+  readonly turnTimeout?: number | undefined
   /**
    * Milliseconds for which `node.leave()` lets background work finish, in addition to its deadline. Actors with such
    * work keep answering calls in the meantime. Default 0, and at most a day.
    */
-  readonly gracePeriod?: number
+  readonly gracePeriod?: number | undefined
   /**
    * Synchronous functions by class. At each start, one receives the stored state before the initial state's fields are
    * added, and returns the state to use.
    */
   // biome-ignore lint/suspicious/noExplicitAny: the stored state has the type of an earlier version of the class.
-  readonly migrate?: { readonly [Name in keyof Classes]?: (stored: any, id: string) => unknown }
+  readonly migrate?: { readonly [Name in keyof Classes]?: (stored: any, id: string) => unknown } | undefined
   /** Standard Schemas by class and method. They are checked on the host, whoever calls. */
-  readonly schemas?: {
-    readonly [Name in keyof Classes]?: MethodSchemas<
-      InstanceType<Classes[Name]>,
-      ActorMember<InstanceType<Classes[Name]>>
-    >
-  }
+  readonly schemas?:
+    | {
+        readonly [Name in keyof Classes]?: MethodSchemas<
+          InstanceType<Classes[Name]>,
+          ActorMember<InstanceType<Classes[Name]>>
+        >
+      }
+    | undefined
   /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
-  readonly errors?: ErrorDetails
+  readonly errors?: ErrorDetails | undefined
   /**
    * Options for the store that holds the state of all actors. It follows the node's `stores` option, and its default
    * name is `tsunagi_actor_store`.
    */
-  readonly store?: StoreOptions
+  readonly store?: StoreOptions | undefined
 }
 
 /**
@@ -107,7 +116,9 @@ export function parseHostOptions(
   )
   if (current !== undefined && options.store === undefined) return { types, store: current }
 
-  const given = { name: STORE_NAME, ...plainObject<StoreOptions>(options.store ?? {}, 'store', 'store options') }
+  const given = withDefaults(plainObject<StoreOptions>(options.store ?? {}, 'store', 'store options'), {
+    name: STORE_NAME,
+  })
   if (current !== undefined && given.name !== current.name) {
     throw new OptionError('store.name', given.name, `${current.name}, because all actors of a node share one store`)
   }
@@ -117,10 +128,10 @@ export function parseHostOptions(
 
 function openStore(node: ActorNode, given: StoreOptions & { readonly name: string }): Store {
   const open = node.stores().find(({ name }) => name === given.name)
-  const hasOptions = Object.keys(given).length > 1
+  const hasOptions = Object.keys(withoutUndefined(given)).length > 1
   // Hosts hold their live actors in memory, so on a server they need no copy of the other records.
   const keep = node.withStoreDefaults(given).engine?.keepNone === true ? { keep: open?.keep ?? 'none' } : {}
-  const store = open !== undefined && !hasOptions ? open : node.store({ ...keep, ...given })
+  const store = open !== undefined && !hasOptions ? open : node.store(withDefaults(given, keep))
 
   const { core } = storeInternals(store)
   const { maxBytes, maxEntries } = core.options.engineOptions

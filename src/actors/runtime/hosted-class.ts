@@ -25,14 +25,14 @@ export type HostedActor = Pick<Actor, 'state'> & Record<'onStart' | 'onAlarm' | 
 
 /** The settings of one class. */
 export interface ClassSettings extends ProviderOptions {
-  readonly queue?: number
+  readonly queue?: number | undefined
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly schemas?: unknown
   readonly migrate?: unknown
-  readonly turnTimeout?: number
-  readonly gracePeriod?: number
-  readonly rebalance?: boolean
+  readonly turnTimeout?: number | undefined
+  readonly gracePeriod?: number | undefined
+  readonly rebalance?: boolean | undefined
 }
 
 /** An actor class on a host. */

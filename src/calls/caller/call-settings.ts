@@ -13,20 +13,20 @@ export interface TypedCallOptions extends WaitOptions {
    * Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive
    * minification. The `errors` option of `expose` is different: it decides which fields are sent.
    */
-  readonly errors?: readonly ErrorClass[]
+  readonly errors?: readonly ErrorClass[] | undefined
   /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
-  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
+  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[] | undefined
   /**
    * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. `readAheadBytes` also
    * applies.
    */
-  readonly readAhead?: number
+  readonly readAhead?: number | undefined
   /**
    * About how many bytes a result stream or an upload may run ahead of its reader, from 1 MiB (the default) to 16 MiB.
    * Raise it for links with a long round trip. The limit in items also applies: `readAhead` for a result stream, and 64
    * for an upload.
    */
-  readonly readAheadBytes?: number
+  readonly readAheadBytes?: number | undefined
 }
 
 /** The names of {@link TypedCallOptions}. */

@@ -21,9 +21,9 @@ export type RemoteModule<Api> = {
 /** Schemas for the arguments and the result of a function. The values that they return replace the original ones. */
 export interface FunctionSchemas<Function extends AnyFunction = AnyFunction> {
   /** Checks the list of arguments before it is sent. */
-  readonly args?: StandardSchemaV1<Parameters<Function>, readonly unknown[]>
+  readonly args?: StandardSchemaV1<Parameters<Function>, readonly unknown[]> | undefined
   /** Checks the result after it was decoded. */
-  readonly result?: StandardSchemaV1<unknown, Awaited<ReturnType<Function>>>
+  readonly result?: StandardSchemaV1<unknown, Awaited<ReturnType<Function>>> | undefined
 }
 
 /**
@@ -31,9 +31,11 @@ export interface FunctionSchemas<Function extends AnyFunction = AnyFunction> {
  * call. Between Node.js processes, prefer `node.proxy(module)`, which takes `ModuleProxyOptions`.
  */
 export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOptions {
-  readonly schemas?: {
-    readonly [Name in keyof Api]?: Api[Name] extends AnyFunction ? FunctionSchemas<Api[Name]> : never
-  }
+  readonly schemas?:
+    | {
+        readonly [Name in keyof Api]?: Api[Name] extends AnyFunction ? FunctionSchemas<Api[Name]> : never
+      }
+    | undefined
 }
 
 /** The names of {@link ProxyOptions}. */

@@ -40,7 +40,7 @@ export interface SelectorProxyOptions<Api> extends ProxyOptions<Api> {
    * The functions that are safe to run more than once, or true for all. They are sent to another node if theirs
    * disconnects, shuts down or stops responding. Default: none.
    */
-  readonly idempotent?: boolean | readonly (keyof Api & string)[]
+  readonly idempotent?: boolean | readonly (keyof Api & string)[] | undefined
 }
 
 /** Options for {@link SelectorCalls.call}. */

@@ -33,9 +33,9 @@ import { decodeValue, VALUE_TERMS } from './wire.ts'
 /** What callers learn about a thrown error besides its name, message, code and cause. */
 export interface ErrorDetails {
   /** The names of additional fields to send, or true for all own enumerable fields. Default: none. */
-  readonly fields?: boolean | readonly string[]
+  readonly fields?: boolean | readonly string[] | undefined
   /** Whether to send the stack trace. Default false. */
-  readonly stack?: boolean
+  readonly stack?: boolean | undefined
 }
 
 export type { ErrorClass }

@@ -20,9 +20,9 @@ export const checkQueue = integer(0, 10_000_000, 'a number of calls')
 /** The options of `node.expose` that bound its load. All modules in that call share them. */
 export interface ConcurrencyOptions {
   /** How many calls may run at once. A stream counts until it ends. Default: no limit. */
-  readonly concurrency?: number
+  readonly concurrency?: number | undefined
   /** How many more calls may wait. Others fail with `ERR_OVERLOADED`. Default: 10 times `concurrency`. */
-  readonly queue?: number
+  readonly queue?: number | undefined
 }
 
 /** A call's place in a {@link ConcurrencyLimiter}. */

@@ -5,11 +5,11 @@ import type { Answer, Strategy, StrategyContext } from '../strategy.ts'
 /** Options for {@link custom}. Exactly one of `discover` and `watch` is required. */
 export interface CustomOptions {
   /** A name for logs and events. Default `custom`. */
-  readonly name?: string
+  readonly name?: string | undefined
   /** Called immediately, and then every `interval`. */
-  readonly discover?: (context: StrategyContext) => Promise<Answer> | Answer
+  readonly discover?: ((context: StrategyContext) => Promise<Answer> | Answer) | undefined
   /** Pushes changes instead of being polled: yields the full node list immediately, and again after each change. */
-  readonly watch?: (context: StrategyContext) => AsyncIterable<Answer>
+  readonly watch?: ((context: StrategyContext) => AsyncIterable<Answer>) | undefined
 }
 
 /**

@@ -15,9 +15,9 @@ export interface DnsOptions extends CommonDnsOptions {
    * The host part of node names: the IP address (`'ip'`, default) or the result of a reverse lookup (`'hostname'`). If
    * the reverse lookup returns several names, the first in alphabetical order is used.
    */
-  readonly names?: 'ip' | 'hostname'
+  readonly names?: 'ip' | 'hostname' | undefined
   /** The port that all nodes listen on (`ERL_DIST_PORT` on a BEAM node). If set, connections bypass EPMD. */
-  readonly port?: number
+  readonly port?: number | undefined
 }
 
 /**
@@ -116,9 +116,9 @@ export interface DnsSrvOptions extends CommonDnsOptions {
    * The host part of the nodes' names: the targets of the records (`'hostname'`, default), or their IP addresses
    * (`'ip'`).
    */
-  readonly names?: 'hostname' | 'ip'
+  readonly names?: 'hostname' | 'ip' | undefined
   /** Whether to connect to the ports in the SRV records, bypassing EPMD. Default false. */
-  readonly ports?: boolean
+  readonly ports?: boolean | undefined
 }
 
 const SRV: RecordType<SrvRecord> = { type: 'SRV', ask: (resolver, name) => resolver.resolveSrv(name) }
@@ -204,7 +204,7 @@ export async function queryAll<I>(
 /** A name to look up, with its own `basename`. */
 export interface DnsQuery {
   readonly query: string
-  readonly basename?: string
+  readonly basename?: string | undefined
 }
 
 /** Options for both `dns` and `dnsSrv`. */
@@ -215,20 +215,20 @@ export interface CommonDnsOptions {
    * The part of node names before the `@`. Default: the same as this node's. With a pattern such as `my-app-*`, the
    * strategy asks the EPMD on each host for the names that match.
    */
-  readonly basename?: string
+  readonly basename?: string | undefined
   /** Address record types to query. Default: both. */
-  readonly types?: readonly ('A' | 'AAAA')[]
+  readonly types?: readonly ('A' | 'AAAA')[] | undefined
   /** DNS servers, such as `10.0.0.2` or `[fd00::2]:5353`. Default: the system's servers. */
-  readonly servers?: readonly string[]
+  readonly servers?: readonly string[] | undefined
   /** Search domains. Default: the domains in `/etc/resolv.conf`. */
-  readonly search?: readonly string[]
+  readonly search?: readonly string[] | undefined
   /** A name with at least this many dots is first tried unchanged. Default: the value in `/etc/resolv.conf`, or 1. */
-  readonly ndots?: number
+  readonly ndots?: number | undefined
   /**
    * Lookup timeout in ms. On timeout, the results received so far are returned as a partial answer. Should be less than
    * the topology's `timeout`. Default 4,000.
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
 }
 
 /** Validated options for `dns` and `dnsSrv`. */

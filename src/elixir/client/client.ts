@@ -26,11 +26,11 @@ export type Specs = Readonly<Record<string, Spec | readonly Spec[]>>
 /** Options for a client. They apply to each call. */
 export interface ClientOptions<Client = UntypedClient> {
   /** How long to wait for a node and for its reply, in milliseconds. Default 5,000. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Abandons pending calls. The Elixir function keeps running. */
-  readonly signal?: AbortSignal
+  readonly signal?: AbortSignal | undefined
   /** The functions that are safe to retry on another node if the connection is lost during a call. */
-  readonly idempotent?: readonly (keyof Client & string)[]
+  readonly idempotent?: readonly (keyof Client & string)[] | undefined
 }
 
 /** A client without declared functions. */
@@ -62,7 +62,7 @@ export function createClient<Client extends object = UntypedClient>(
   node: ClientNode,
   target: ClientTarget,
   module: string,
-  options: ClientOptions<Client> & { readonly specs?: Specs } = {},
+  options: ClientOptions<Client> & { readonly specs?: Specs | undefined } = {},
 ): Client {
   const rules = { timeout: [duration, 5000], idempotent: [listOf(string, 'an array of method names'), []] } as const
   const { timeout, idempotent } = resolveOptions(options, 'an object of options', rules, '', ['signal', 'specs'])

@@ -15,7 +15,7 @@ import { defineType, type Fields, type Type } from './type.ts'
 /** Options for `t.struct`. */
 export interface StructOptions {
   /** Fields that are not enumerable, so that neither `console.log` nor `JSON.stringify` prints them. */
-  readonly redact?: readonly string[]
+  readonly redact?: readonly string[] | undefined
 }
 
 const declaredStructs = new Map<string, Type>()

@@ -71,7 +71,11 @@ export function uri(value: string | URL): Term {
  *
  * @param meta `prefix` makes a client set the prefix of an Ecto struct, like `Ecto.put_meta/2`
  */
-export function struct(module: string, fields: object = {}, meta: { readonly prefix?: string | null } = {}): Term {
+export function struct(
+  module: string,
+  fields: object = {},
+  meta: { readonly prefix?: string | null | undefined } = {},
+): Term {
   rejectUnknownOptions(meta, ['prefix'])
   if (meta.prefix === undefined) return toElixir(fields, t.struct(module))
 

@@ -32,7 +32,7 @@ export interface NatsConnectionOptions extends Omit<NodeConnectionOptions, (type
    * and the engine does not close it. Create it with `maxReconnectAttempts: -1`, and with `noEcho: true` unless other
    * code needs the echo.
    */
-  readonly connection?: NatsConnection
+  readonly connection?: NatsConnection | undefined
 }
 
 const CONNECTION_OPTIONS = [

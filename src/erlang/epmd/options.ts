@@ -8,17 +8,17 @@ export const DEFAULT_EPMD_PORT = 4369
 /** The `epmd` option of a node. */
 export interface EpmdOptions {
   /** Host of the EPMD that the node registers with. Default `127.0.0.1`. */
-  readonly host?: string
+  readonly host?: string | undefined
   /** Port of the EPMDs on this host and on all others. Default `ERL_EPMD_PORT`, else 4369. */
-  readonly port?: number
+  readonly port?: number | undefined
   /** Whether to serve an EPMD if none is running. Default true, or false if `host` is another machine. */
-  readonly serve?: boolean
+  readonly serve?: boolean | undefined
   /**
    * Addresses on which this node's embedded EPMD listens, in addition to loopback. Default `ERL_EPMD_ADDRESS`. If
    * neither is set, it listens on other addresses only while a registered node must be discoverable from other
    * machines.
    */
-  readonly address?: string | readonly string[]
+  readonly address?: string | readonly string[] | undefined
 }
 
 /** EPMD settings read from Erlang's environment variables. */

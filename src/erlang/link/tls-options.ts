@@ -23,70 +23,70 @@ export type TlsVersion = (typeof VERSIONS)[number]
 /** The TLS settings for one role: the server accepts connections, the client dials. */
 export interface TlsRoleOptions {
   /** The node's certificate in PEM, followed by any intermediate CA certificates. */
-  readonly cert?: string | Uint8Array
+  readonly cert?: string | Uint8Array | undefined
   /**
    * Path to a file to use instead of `cert`. It is reloaded when it changes: new links use the new certificate, and
    * existing links stay open.
    */
-  readonly certFile?: string
+  readonly certFile?: string | undefined
   /** The private key of the certificate in PEM. By default, the key is read from `cert`. */
-  readonly key?: string | Uint8Array
+  readonly key?: string | Uint8Array | undefined
   /** Path to a file to use instead of `key`. Reloaded like `certFile`. */
-  readonly keyFile?: string
+  readonly keyFile?: string | undefined
   /** The password of an encrypted key. It is never logged. */
-  readonly passphrase?: string
+  readonly passphrase?: string | undefined
   /** The CA certificates used to verify peers, in PEM. The system's root CAs are never trusted. */
-  readonly ca?: string | Uint8Array
+  readonly ca?: string | Uint8Array | undefined
   /** Path to a file to use instead of `ca`. Reloaded like `certFile`. */
-  readonly caFile?: string
+  readonly caFile?: string | undefined
   /**
    * `'peer'` (default): a peer's certificate must be valid and issued by a trusted CA. `'none'`: any certificate is
    * accepted. That protects against eavesdropping, but not against a man-in-the-middle attack.
    */
-  readonly verify?: 'peer' | 'none'
+  readonly verify?: 'peer' | 'none' | undefined
   /** Default `'TLSv1.2'`, which OTP uses unless configured otherwise. */
-  readonly minVersion?: TlsVersion
+  readonly minVersion?: TlsVersion | undefined
   /** Default `'TLSv1.3'`. */
-  readonly maxVersion?: TlsVersion
+  readonly maxVersion?: TlsVersion | undefined
   /** Colon-separated OpenSSL cipher names, including TLS 1.3 suites. Defaults to the Node.js cipher list. */
-  readonly ciphers?: string
+  readonly ciphers?: string | undefined
 }
 
 /** How a node's links are encrypted. Settings outside `server` and `client` apply to both roles. */
 export interface TlsOptions extends TlsRoleOptions {
   /** Overrides for incoming connections. */
-  readonly server?: TlsRoleOptions
+  readonly server?: TlsRoleOptions | undefined
   /** Overrides for outgoing connections. */
-  readonly client?: TlsRoleOptions
+  readonly client?: TlsRoleOptions | undefined
   /**
    * Whether a dialing node must present a certificate (OTP's `fail_if_no_peer_cert`). Default true if `verify` is
    * `'peer'`.
    */
-  readonly requireCertificate?: boolean
+  readonly requireCertificate?: boolean | undefined
   /**
    * Whether the certificate of a dialed node must match its host, the part of its name after the `@`, as in OTP.
    * Default true if `verify` is `'peer'`. If set to a string, certificates must match that name instead, and the name
    * is also sent as the server name (OTP's `server_name_indication`).
    */
-  readonly checkHost?: boolean | string
+  readonly checkHost?: boolean | string | undefined
   /**
    * Whether a peer's certificate must match its node name, whichever side dials. `true`: a subject alternative name
    * must be `URI:erlang://name@host`; in both parts, `*` stands for any characters. `'host'`: the certificate must
    * match the host of the name. A function: a custom check that must return `true` to accept the peer; throwing rejects
    * it. Default false: a node with a valid certificate and the cookie can use any name.
    */
-  readonly requireName?: boolean | 'host' | ((certificate: Certificate, name: string) => boolean)
+  readonly requireName?: boolean | 'host' | ((certificate: Certificate, name: string) => boolean) | undefined
   /**
    * Accepts only certificates with one of these names: `DNS:*.workers.example.com`, `URI:spiffe://example.com/prod/*`,
    * or `CN:` and the common name. `*` stands for any characters. By default, any certificate from a trusted CA is
    * accepted.
    */
-  readonly allowedNames?: readonly string[]
+  readonly allowedNames?: readonly string[] | undefined
   /**
    * Interval in ms at which files are reloaded or the `tls` function is called. Default 10000; `Infinity` disables
    * reloading.
    */
-  readonly reloadInterval?: number
+  readonly reloadInterval?: number | undefined
 }
 
 /** {@link TlsOptions}, or a function that returns them. It is called at startup and every `reloadInterval`. */

@@ -89,11 +89,11 @@ export interface CallOptions {
    * How long to wait for the reply, in milliseconds, before rejecting with `ERR_TIMEOUT`. Default 5000; `Infinity`
    * disables the timeout.
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Cancels the call, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
   /** Decoding options for the reply. Defaults to the caller's options. */
-  readonly terms?: DecodeOptions
+  readonly terms?: DecodeOptions | undefined
 }
 
 /** A destination without request and reply types: anything except the `ServerRef` that `node.start` returns. */

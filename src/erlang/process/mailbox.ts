@@ -342,7 +342,7 @@ export interface ReceiveOptions {
    * How long to wait, in milliseconds, before rejecting with `ERR_TIMEOUT`. 0 checks only the messages that are already
    * queued. Default: no timeout.
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Cancels the wait, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
 }

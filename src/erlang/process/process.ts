@@ -90,13 +90,13 @@ export interface Process extends AsyncIterable<Term, undefined> {
    */
   monitor(target: MonitorTarget): Reference
   /** Removes a monitor. With `flush`, also removes its `DOWN` message from the mailbox. */
-  demonitor(ref: Reference, options?: { readonly flush?: boolean }): void
+  demonitor(ref: Reference, options?: { readonly flush?: boolean | undefined }): void
 
   /**
    * Creates an alias: a reference that other processes can send messages to. It is valid until {@link Process.unalias}
    * is called or, with `once`, until the first message arrives.
    */
-  alias(options?: { readonly once?: boolean }): Reference
+  alias(options?: { readonly once?: boolean | undefined }): Reference
   unalias(ref: Reference): void
 
   /** Exits this process by throwing an `ExitError`, like Erlang's `exit/1`. The error can be caught. */
@@ -113,17 +113,17 @@ export interface SpawnOptions {
   /** Registers the process under this name before it starts. */
   readonly name?: string | undefined
   /** See {@link Process.trapExit}. Default false. */
-  readonly trapExit?: boolean
+  readonly trapExit?: boolean | undefined
   /**
    * The policy for messages that arrive when the mailbox is full. `'exit'` (default): the process exits with reason
    * `mailbox_overflow`; `'drop'`: the message is dropped.
    */
-  readonly overflow?: 'exit' | 'drop'
+  readonly overflow?: 'exit' | 'drop' | undefined
   /**
    * Overrides the node's term conversion options for this process. Messages from local processes are not encoded, so
    * only `atoms` and `values` affect them.
    */
-  readonly terms?: OwnTermOptions
+  readonly terms?: OwnTermOptions | undefined
 }
 
 /** The names of {@link SpawnOptions}, for `rejectUnknownOptions`. */

@@ -1,6 +1,6 @@
 import { asBuffer } from '../../base/layout.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { type Optional, rejectUnknownOptions, withDefaults } from '../../base/options.ts'
 import { Decoder } from './decoder.ts'
 import { DecodeError } from './errors.ts'
 import { fromIncomingTerm } from './json-values.ts'
@@ -12,7 +12,7 @@ import { typesOf } from './type-registry.ts'
 /** Options of {@link decode}. */
 export interface ExternalDecodeOptions extends DecodeOptions {
   /** Limits on depth, size and decompressed bytes; see `docs/reference/limits.md`. */
-  readonly limits?: Partial<Pick<Limits, 'termDepth' | 'termCount' | 'inflatedBytes'>>
+  readonly limits?: Optional<Pick<Limits, 'termDepth' | 'termCount' | 'inflatedBytes'>> | undefined
 }
 
 const KNOWN_OPTIONS = [...TERM_OPTIONS, 'limits']
@@ -38,7 +38,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   // The shared decoder is in use if a registered type's `decode` has called this function.
   let decoder = sharedDecoder
   if (options.limits === undefined && decoder.end === 0) decoder.configure(options)
-  else decoder = new Decoder(options, { ...defaultLimits, ...options.limits })
+  else decoder = new Decoder(options, withDefaults(options.limits ?? {}, defaultLimits))
   if (input[1] === COMPRESSED) {
     const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes)
     decoder.reset(inflated, 0, inflated.length)

@@ -19,7 +19,7 @@ export interface ExternalEncodeOptions extends EncodeOptions {
   /**
    * Compresses the term with zlib, like `term_to_binary/2`: true for level 6, or a level from 0 to 9. Default false.
    */
-  readonly compressed?: boolean | number
+  readonly compressed?: boolean | number | undefined
 }
 
 const KNOWN_OPTIONS = [...TERM_OPTIONS, 'compressed']

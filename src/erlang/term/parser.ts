@@ -1,5 +1,5 @@
 import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { type Optional, rejectUnknownOptions, withDefaults } from '../../base/options.ts'
 import { type Atom, atom, atomName, quoteAtom } from './atom.ts'
 import { BinaryParser } from './binary-parser.ts'
 import { setProperty } from './decoder.ts'
@@ -188,7 +188,7 @@ class RecordContainer extends Container {
 }
 
 interface ParserOptions extends DecodeOptions {
-  readonly creation?: (node: string) => number | undefined
+  readonly creation?: ((node: string) => number | undefined) | undefined
 }
 
 /** Parses one input string. */
@@ -360,14 +360,14 @@ export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
    * `'exact'` (default, unlike `decode`): `1.0` becomes a `Float` and is therefore sent as a float; `'number'`: it
    * becomes the number 1.
    */
-  readonly floats?: 'number' | 'exact'
+  readonly floats?: 'number' | 'exact' | undefined
   /**
    * Returns the creation of a node, for pids, ports and references written without one: `#Pid<a@host.85.0>`. Default:
    * these are rejected, because a node drops messages to an identifier with a different creation.
    */
-  readonly creation?: (node: string) => number | undefined
+  readonly creation?: ((node: string) => number | undefined) | undefined
   /** Limits on depth and on the total size of binaries; see `docs/reference/limits.md`. */
-  readonly limits?: Partial<Pick<Limits, 'termDepth' | 'inflatedBytes'>>
+  readonly limits?: Optional<Pick<Limits, 'termDepth' | 'inflatedBytes'>> | undefined
 }
 
 /**
@@ -397,5 +397,5 @@ export function parseAll(text: string, options: ParseOptions = {}): Term[] {
 
 function createParser(text: string, options: ParseOptions): Parser {
   rejectUnknownOptions(options, ['binaries', 'maps', 'floats', 'creation', 'limits'])
-  return new Parser(text, { floats: 'exact', ...options }, { ...defaultLimits, ...options.limits })
+  return new Parser(text, withDefaults(options, { floats: 'exact' }), withDefaults(options.limits ?? {}, defaultLimits))
 }

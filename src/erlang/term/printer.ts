@@ -8,13 +8,13 @@ import { isBytes, isMap, isPlainObject } from './type-guards.ts'
 /** Options of `print`. */
 export interface PrintOptions {
   /** How many levels are printed. Deeper ones become `...`. Default and maximum: 2000. */
-  readonly depth?: number
+  readonly depth?: number | undefined
   /** Approximate length limit in characters. The rest becomes `...`. Default: no limit. */
-  readonly length?: number
+  readonly length?: number | undefined
   /** Spaces of indentation per level, used if the text does not fit on one line. Default 0: always one line. */
-  readonly indent?: number
+  readonly indent?: number | undefined
   /** Characters per line, if `indent` is set. Default 80. */
-  readonly width?: number
+  readonly width?: number | undefined
 }
 
 /** Like `print`, for any value. */

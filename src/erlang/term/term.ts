@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { oneOf, rejectUnknownOptions } from '../../base/options.ts'
+import { type Defined, oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom, quoteAtom } from './atom.ts'
 import type { Pid, Port, Reference } from './identifiers.ts'
 import {
@@ -49,23 +49,23 @@ export interface DecodeOptions {
    * same, with a `Buffer`; `'string'`: always a string; `'bytes'`: always a `Uint8Array`. With `'auto'`, a `Buffer` or
    * `Uint8Array` from a Tsunagi node keeps its type.
    */
-  readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
+  readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes' | undefined
   /**
    * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: a plain
    * object, whose keys may be atoms, strings or numbers. Other keys give a `Map`, or an error in `decode` and `parse`;
    * `'map'`: always a `Map`.
    */
-  readonly maps?: 'auto' | 'object' | 'map'
+  readonly maps?: 'auto' | 'object' | 'map' | undefined
   /**
    * Floats. `'number'` (default); `'exact'`: floats without a fraction become a {@link Float}, so that `1.0` stays
    * `1.0`.
    */
-  readonly floats?: 'number' | 'exact'
+  readonly floats?: 'number' | 'exact' | undefined
   /**
    * Atoms, except `true`, `false`, `nil` and `undefined`. `'atoms'` (default): an {@link Atom}; `'strings'`: a string,
    * so that `{ok, 7}` is read as `['ok', 7]`.
    */
-  readonly atoms?: 'atoms' | 'strings'
+  readonly atoms?: 'atoms' | 'strings' | undefined
 }
 
 /** How JavaScript values are converted to terms. */
@@ -74,9 +74,9 @@ export interface EncodeOptions {
    * `'terms'` (default): a value that cannot be sent, such as a class instance, is rejected; `'json'`: every value is
    * first converted as for `JSON.stringify`.
    */
-  readonly values?: 'terms' | 'json'
+  readonly values?: 'terms' | 'json' | undefined
   /** The keys of plain objects become `'atoms'` (default) or `'strings'` (binaries). Elixir structs keep atoms. */
-  readonly keys?: 'atoms' | 'strings'
+  readonly keys?: 'atoms' | 'strings' | undefined
 }
 
 /** Options for both encoding and decoding. */
@@ -99,7 +99,7 @@ const checkKeys = oneOf('atoms', 'strings')
 const checkValues = oneOf('terms', 'json')
 
 /** Checks the given options and fills in missing ones from `defaults`. @throws OptionError */
-export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {}): Required<TermOptions> {
+export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {}): Defined<TermOptions> {
   const pick = <T>(value: T | undefined, fallback: T | undefined, builtIn: T): T =>
     value === undefined ? (fallback ?? builtIn) : value
   const resolved = {

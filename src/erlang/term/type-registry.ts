@@ -46,7 +46,7 @@ export interface ErrorType {
    * The fields to send besides `name`, `message`, `code` and `cause`, or true for all own enumerable fields. Default:
    * the `fields` of the closest registered superclass, or none.
    */
-  readonly fields?: boolean | readonly string[]
+  readonly fields?: boolean | readonly string[] | undefined
 }
 
 /**

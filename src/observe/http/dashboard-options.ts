@@ -27,40 +27,40 @@ export interface DashboardAccess {
   /**
    * Allows viewers to run actions: connect and disconnect nodes; refresh, pause and resume topologies. Default false.
    */
-  readonly actions?: boolean
+  readonly actions?: boolean | undefined
   /** Allows viewers to read the messages of pub/sub topics, if there is a token. Default true. */
-  readonly tail?: boolean
+  readonly tail?: boolean | undefined
   /**
    * Additional host names of the dashboard, such as `'nodes.example.com'`. Loopback names, IP addresses and the name of
    * this machine are always allowed; requests for other hosts are refused to prevent DNS rebinding. Default: none.
    */
-  readonly allowedHosts?: readonly string[]
+  readonly allowedHosts?: readonly string[] | undefined
   /**
    * Endpoints that need no token. Default: `['alive', 'ready']`, for Kubernetes probes; they reveal only the number of
    * connected nodes, and a reason for being unready that names no peers, hosts or server errors.
    * `/metrics` also reveals the names of nodes.
    */
-  readonly open?: readonly OpenEndpoint[]
+  readonly open?: readonly OpenEndpoint[] | undefined
   /** The number of other nodes that must be connected for `/ready` to succeed. Default 0. */
-  readonly readyNodes?: number
+  readonly readyNodes?: number | undefined
   /** The maximum number of open event streams, counting both dashboard pages and tails; 1 to 10,000. Default 100. */
-  readonly viewers?: number
+  readonly viewers?: number | undefined
   /** Whether `/metrics` includes process metrics: CPU, memory, event loop and garbage collection. Default true. */
-  readonly processMetrics?: boolean
+  readonly processMetrics?: boolean | undefined
 }
 
 /** Options of a dashboard with its own server. */
 export interface DashboardOptions extends DashboardAccess {
   /** Default 0, which selects a free port. */
-  readonly port?: number
+  readonly port?: number | undefined
   /** The address to listen on. Default `127.0.0.1`. Any address that other machines can reach requires a `token`. */
-  readonly host?: string
+  readonly host?: string | undefined
 }
 
 /** Options of a dashboard mounted in an existing server. */
 export interface MountOptions extends Omit<DashboardAccess, 'token'> {
   /** The path of the dashboard, such as `/cluster`. Default `/`. */
-  readonly path?: string
+  readonly path?: string | undefined
   /**
    * Like {@link DashboardAccess.token}, or `false` if the application authenticates users itself. Required, because the
    * dashboard cannot know who can reach the application.

@@ -29,7 +29,7 @@ const ERROR = atom('error')
 /** Controls what observatories and dashboards on other nodes may do with this node, besides reading its reports. */
 export interface Observable {
   /** Allows remote actions on this node: connect, disconnect and topology actions. Default false. */
-  readonly actions?: boolean
+  readonly actions?: boolean | undefined
 }
 
 /** Validates the `observable` option. Returns undefined if reporting is disabled. @throws OptionError */

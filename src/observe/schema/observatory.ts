@@ -86,17 +86,17 @@ export type PageQuery =
       /** Processes of a TypeScript node. */
       readonly list: 'processes'
       readonly node: string
-      readonly sort?: 'mailbox' | 'name' | 'age'
-      readonly order?: string
-      readonly filter?: string
-      readonly limit?: number
+      readonly sort?: 'mailbox' | 'name' | 'age' | undefined
+      readonly order?: string | undefined
+      readonly filter?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /** Registered names of any node. */
       readonly list: 'names'
       readonly node: string
-      readonly filter?: string
-      readonly limit?: number
+      readonly filter?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /**
@@ -105,51 +105,51 @@ export type PageQuery =
        */
       readonly list: 'keys'
       readonly store: string
-      readonly node?: string
-      readonly filter?: string
+      readonly node?: string | undefined
+      readonly filter?: string | undefined
       /** Not with `order`. */
-      readonly after?: string
-      readonly order?: string
-      readonly limit?: number
+      readonly after?: string | undefined
+      readonly order?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /** Topics with subscribers on `node`, or by default on any node. */
       readonly list: 'topics'
-      readonly order?: string
+      readonly order?: string | undefined
       readonly pubsub: string
-      readonly node?: string
-      readonly filter?: string
-      readonly limit?: number
+      readonly node?: string | undefined
+      readonly filter?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /** The supervisors of any node, each with its children. */
       readonly list: 'supervisors'
       readonly node: string
-      readonly limit?: number
+      readonly limit?: number | undefined
     }
   | {
       /** Searches process names, topics, actors and store keys on all nodes, with exact matches first. */
       readonly list: 'search'
       readonly node?: undefined
       readonly filter: string
-      readonly limit?: number
+      readonly limit?: number | undefined
     }
   | {
       /** A store's locks, leaders and singletons whose names start with `filter`, longest queue first. */
       readonly list: 'locks'
       readonly store: string
-      readonly node?: string
-      readonly filter?: string
-      readonly limit?: number
+      readonly node?: string | undefined
+      readonly filter?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /** Like `locks`, but with one item for all holders of a lock, and a substring as its `filter`. */
       readonly list: 'roles'
       readonly store: string
-      readonly node?: string
-      readonly filter?: string
-      readonly order?: string
-      readonly limit?: number
+      readonly node?: string | undefined
+      readonly filter?: string | undefined
+      readonly order?: string | undefined
+      readonly limit?: number | undefined
     }
   | {
       /** Finds one actor without starting it. The page is empty unless the actor is live or has stored data. */
@@ -229,7 +229,7 @@ export type Action =
   | {
       /** `reconnect` disconnects, then connects. `ping` connects if there is no link. */
       readonly action: 'ping' | 'connect' | 'disconnect' | 'reconnect'
-      readonly node?: string
+      readonly node?: string | undefined
       readonly peer: string
     }
   | {
@@ -243,7 +243,7 @@ export type Action =
     }
   | {
       readonly action: 'refresh' | 'pause' | 'resume'
-      readonly node?: string
+      readonly node?: string | undefined
       readonly topology: string
     }
 

@@ -1,6 +1,6 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
-import { integer, resolveOptions, withoutNulls } from '../../base/options.ts'
+import { type Defined, integer, resolveOptions, withoutNulls } from '../../base/options.ts'
 import { until, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceHandler, ServiceProcess } from '../../erlang/process/service-process.ts'
@@ -20,12 +20,12 @@ export interface MeshOptions {
    * The minimum number of groups to join, like Phoenix.PubSub's `pool_size`. This node joins more if another node has a
    * larger pool, up to 64, so there is rarely a need to set it. Default 1.
    */
-  readonly poolSize?: number
+  readonly poolSize?: number | undefined
   /**
    * The number of another node's groups to choose from, like Phoenix.PubSub's `broadcast_pool_size`. This node always
    * sends to the same group on each node, to keep messages in order. Default: all of the other node's groups.
    */
-  readonly broadcastPoolSize?: number
+  readonly broadcastPoolSize?: number | undefined
 }
 
 const RULES = { poolSize: [integer(1, MAX_POOL_SIZE), 1], broadcastPoolSize: [integer(1, MAX_POOL_SIZE)] } as const
@@ -47,9 +47,9 @@ export function mesh(options: MeshOptions = {}): EngineFactory {
 class EmbeddedPubSubFactory implements EngineFactory {
   readonly name = 'mesh'
   readonly capabilities = { dispatchers: true, directBroadcast: true, counts: true, retained: true, presence: true }
-  readonly #options: Required<MeshOptions>
+  readonly #options: Defined<MeshOptions>
 
-  constructor(options: Required<MeshOptions>) {
+  constructor(options: Defined<MeshOptions>) {
     this.#options = options
   }
 
@@ -89,7 +89,7 @@ export class EmbeddedPubSubEngine implements Engine {
   #closed = false
 
   /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
-  constructor(context: EngineContext, { poolSize, broadcastPoolSize }: Required<MeshOptions>) {
+  constructor(context: EngineContext, { poolSize, broadcastPoolSize }: Defined<MeshOptions>) {
     this.#context = context
     const { clock, host, name } = context
     const names = new GroupNames(name)

@@ -22,42 +22,42 @@ export interface PresenceOptions extends DecodeOptions {
    * A joining node receives each shard in one message, at about 80 bytes per entry plus metadata, so more shards make
    * these messages smaller.
    */
-  readonly poolSize?: number
+  readonly poolSize?: number | undefined
   /** How often changes are sent to other nodes. Default 1500. */
-  readonly broadcastPeriod?: number
+  readonly broadcastPeriod?: number | undefined
   /** The number of periods without changes after which a heartbeat is sent. Default 10, and at most half of `downPeriod`. */
-  readonly maxSilentPeriods?: number
+  readonly maxSilentPeriods?: number | undefined
   /**
    * How long another node can be silent before its entries are hidden. They reappear with its next message. Must be at
    * least twice the `broadcastPeriod`. Default `broadcastPeriod * maxSilentPeriods * 2`: 30 s.
    */
-  readonly downPeriod?: number
+  readonly downPeriod?: number | undefined
   /**
    * How long another node can be silent before it is forgotten. Must exceed `downPeriod`. Default 1,200,000: 20 min.
    */
-  readonly permdownPeriod?: number
+  readonly permdownPeriod?: number | undefined
   /** The number of broadcast periods between checks for missed changes. Default 2. */
-  readonly clockSamplePeriods?: number
+  readonly clockSamplePeriods?: number | undefined
   /** The sizes of the delta generations kept for nodes that missed changes. Default `[100, 1000, 10000]`. */
-  readonly maxDeltaSizes?: readonly number[]
+  readonly maxDeltaSizes?: readonly number[] | undefined
   /**
    * Whether `close` makes other nodes remove this node's entries immediately. Otherwise they wait for their
    * `downPeriod`, so that clients that reconnect to another node do not appear to leave. Default false.
    */
-  readonly permdownOnShutdown?: boolean
+  readonly permdownOnShutdown?: boolean | undefined
   /**
    * The maximum number of entries across all nodes. Messages that would exceed it are rejected, as malformed ones are,
    * and emit `refused`. Default 1,000,000.
    */
-  readonly maxEntries?: number
+  readonly maxEntries?: number | undefined
   /**
    * Allows keys other than strings, numbers and atoms, and metadata that is not JSON. A Phoenix.Presence crashes when
    * it sends such an entry to browsers, so use this only if no BEAM node has a Phoenix.Presence of this name. Default
    * false.
    */
-  readonly anyTerms?: boolean
+  readonly anyTerms?: boolean | undefined
   /** Whether changes are broadcast on this node as `presence_diff`, as in Phoenix.Presence. Default true. */
-  readonly broadcastDiffs?: boolean
+  readonly broadcastDiffs?: boolean | undefined
 }
 
 const MAX_COUNT = Number.MAX_SAFE_INTEGER
@@ -127,13 +127,13 @@ export interface TrackOptions {
    * The process that the entry belongs to. The entry is removed when it terminates. Default: a new process for the
    * handle.
    */
-  readonly pid?: Pid | HasPid
+  readonly pid?: Pid | HasPid | undefined
 }
 
 /** Options for `presence.watch`. */
 export interface WatchOptions {
   /** Diffs buffered for a slow reader. When the buffer is full, the oldest is dropped. Default 1000. */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
   /** Closes the iterator when aborted. */
   readonly signal?: AbortSignal | undefined
 }
@@ -141,13 +141,13 @@ export interface WatchOptions {
 /** Options for `presence.ready`. */
 export interface PresenceReadyOptions extends WaitOptions {
   /** The number of other nodes whose entries must have arrived. Default 1. */
-  readonly nodes?: number
+  readonly nodes?: number | undefined
 }
 
 /** Options for `presence.close`. */
 export interface CloseOptions {
   /** Whether other nodes remove the entries of this node immediately. Default: the presence's `permdownOnShutdown`. */
-  readonly permdown?: boolean
+  readonly permdown?: boolean | undefined
 }
 
 /** Another node with a tracker of the same name. */

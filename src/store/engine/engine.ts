@@ -128,14 +128,14 @@ export interface SubmitOptions extends WaitOptions {
    * Timeout in milliseconds, after which the call rejects with `ERR_TIMEOUT`. Defaults to the store's `lease` plus
    * 5,000 (10,000 with the default `lease`).
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Defaults to the store's `durability`. */
   readonly durability?: Durability | undefined
   /**
    * A fencing token. The write succeeds only while the lock that issued it is still held, on any node. Otherwise it
    * rejects with `ERR_LOCK_LOST`. Inside a lock's function or a singleton, writes to the same store need no token.
    */
-  readonly fence?: number | undefined
+  readonly fence?: number
   /** @internal The tokens of the locks that enclose the caller. An engine checks each of them like `fence`. */
   readonly enclosingFences?: readonly number[] | undefined
 }
@@ -285,7 +285,7 @@ export interface EngineOptions {
    */
   readonly sync: boolean
   /** The allowed replication delay in milliseconds (see `StoreOptions.lag`). An engine may ignore it. */
-  readonly lag?: number
+  readonly lag?: number | undefined
   /** The loader's heartbeat interval in milliseconds. */
   readonly heartbeat: number
   /** How long the loader keeps its role without a heartbeat, in milliseconds. */
@@ -307,7 +307,7 @@ export interface ReadyOptions extends WaitOptions {
    * Timeout in milliseconds, after which the call rejects with `ERR_TIMEOUT`. Defaults to the store's `lease` plus
    * 5,000 (10,000 with the default `lease`).
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** The minimum number of other nodes that must have joined the store. Default 0. */
   readonly nodes?: number | undefined
 }

@@ -38,11 +38,11 @@ export interface FunctionContext {
 /** Options for calling a distributed function. */
 export interface RunOptions {
   /** Timeout in milliseconds. Defaults to the store's `functions.timeout`. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** Cancels the call, which rejects with the signal's reason. A worker thread running the call is terminated. */
   readonly signal?: AbortSignal | undefined
   /** Runs the function in a worker thread, regardless of `functions.isolate`. */
-  readonly isolate?: 'worker'
+  readonly isolate?: 'worker' | undefined
 }
 
 /** Describes a function on one node. */
@@ -319,23 +319,23 @@ export interface FunctionOptions {
    * The modules that functions may `import()`, mapped to their locations, for example `{ 'date-fns':
    * import.meta.resolve('date-fns'), 'node:crypto': 'node:crypto' }`. Default: none.
    */
-  readonly imports?: Readonly<Record<string, string>>
+  readonly imports?: Readonly<Record<string, string>> | undefined
   /** Additional globals that functions may use, such as `['process']`. They must exist on every node. */
-  readonly globals?: readonly string[]
+  readonly globals?: readonly string[] | undefined
   /**
    * `'worker'` runs functions in worker threads, limited by `timeout` and `memory`. The default, `'none'`, runs them on
    * the node's own thread.
    */
-  readonly isolate?: 'none' | 'worker'
+  readonly isolate?: 'none' | 'worker' | undefined
   /**
    * The call timeout in milliseconds. A call that exceeds it rejects. In a worker thread, the function is terminated;
    * otherwise it keeps running. Default 5000.
    */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   /** The number of worker threads. Each runs one call at a time. Default 2. */
-  readonly workers?: number
+  readonly workers?: number | undefined
   /** The JavaScript heap limit of each worker thread, in bytes. Default 64 MiB. */
-  readonly memory?: number
+  readonly memory?: number | undefined
 }
 
 const MiB = 1024 * 1024

@@ -37,7 +37,7 @@ export interface VersionedSource<F = Distributable> {
   /**
    * A non-negative integer. `define` rejects a lower version than the current one. Without versions, the last definition wins.
    */
-  readonly version?: number
+  readonly version?: number | undefined
 }
 
 const RUN_OPTIONS = [...WAIT_OPTIONS, 'isolate']
@@ -45,7 +45,7 @@ const RUN_OPTIONS = [...WAIT_OPTIONS, 'isolate']
 /** Options for waiting until a definition takes effect. */
 export interface DefineOptions {
   /** Timeout in milliseconds. Defaults to the store's write timeout. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
   readonly signal?: AbortSignal | undefined
 }
 

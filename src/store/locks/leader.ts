@@ -8,7 +8,7 @@ import { aborted, type Roles } from './roles.ts'
 /** Options of `store.leader`. */
 export interface LeaderOptions {
   /** Whether this node can become the leader. If false, it only observes the election. Default true. */
-  readonly candidate?: boolean
+  readonly candidate?: boolean | undefined
 }
 
 /** The events that a {@link Leader} emits, with their arguments. */

@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { describe, OptionError } from '../../base/errors.ts'
-import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import { plainObject, rejectUndefinedCondition, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, isAtom } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import { keyWithin, SEPARATOR } from '../engine/namespace-keys.ts'
@@ -39,8 +39,8 @@ export function namespacePrefix(outer: string, name: string): string {
 
 /** Options of `store.keys` and `store.entries`. */
 export interface KeyFilter {
-  /** Only keys that start with this string. It is matched literally: `*` is not a wildcard. */
-  readonly prefix?: string | undefined
+  /** Only keys that start with this string. It is matched literally: `*` is not a wildcard. `undefined` is refused. */
+  readonly prefix?: string
 }
 
 /**
@@ -90,8 +90,13 @@ function resolveKeyFilter(filter: KeyFilter): string {
     throw new OptionError('prefix', filter, '', message)
   }
   rejectUnknownOptions(plainObject(filter, 'options', '{ prefix }'), ['prefix'])
+  return resolvePrefix(filter)
+}
 
-  const { prefix = '' } = filter
+/** Returns the `prefix` option, which is empty by default. @throws OptionError */
+export function resolvePrefix(options: KeyFilter): string {
+  rejectUndefinedCondition(options, 'prefix', 'match every key', "Pass '' if that is intended")
+  const { prefix = '' } = options
   if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
   return prefix
 }

@@ -12,7 +12,7 @@ export interface ReadOptions extends WaitOptions {
    */
   readonly consistent?: boolean | 'strict' | undefined
   /** How long to wait for the loader or the server, in milliseconds. Default: the store's `lease` plus 5,000. */
-  readonly timeout?: number
+  readonly timeout?: number | undefined
 }
 
 export const READ_OPTIONS = ['consistent', ...WAIT_OPTIONS] as const

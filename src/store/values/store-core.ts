@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
+import type { Defined } from '../../base/options.ts'
 import { PrefixIndex } from '../../base/prefix-index.ts'
 import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
@@ -132,7 +133,7 @@ export interface CoreOptions {
   readonly name: string
   readonly engine: EngineFactory
   readonly engineOptions: EngineOptions
-  readonly terms: Required<TermOptions>
+  readonly terms: Defined<TermOptions>
   readonly ttl: number | undefined
   readonly stale: number
   readonly computeTimeout: number

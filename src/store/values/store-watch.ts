@@ -23,14 +23,14 @@ export type WatchEvent<T extends Sendable = Term> =
 
 /** Options of `store.watch`. */
 export interface WatchOptions {
-  /** Watch only keys with this prefix. Default: all keys. */
+  /** Watch only keys with this prefix. Default: all keys. An explicit `undefined` is refused. */
   readonly prefix?: string
   /** Whether to start with the existing values. Default true. */
-  readonly snapshot?: boolean
+  readonly snapshot?: boolean | undefined
   /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
   /** The maximum number of keys with unread changes. Above it, the iterator throws `ERR_LIMIT`. Default 100,000. */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
 }
 
 /** A watch's options after validation, with defaults applied. */

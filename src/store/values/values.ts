@@ -11,6 +11,7 @@ import {
   integer,
   rejectArgument,
   rejectSecondArgument,
+  rejectUndefinedCondition,
   rejectUnknownOptions,
 } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
@@ -22,7 +23,7 @@ import type { Version } from '../engine/version.ts'
 import { countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { rejectExpiredVersion } from './conditional-writes.ts'
-import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
+import { type Key, type KeyFilter, keyText, namespacePrefix, resolvePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { enclosingFences, holdRolesUntil } from './lock-scope.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
@@ -47,10 +48,10 @@ import {
   type IncrementOptions,
   NO_OPTIONS,
   type PutOptions,
-  rejectUndefinedCondition,
   resolveEphemeral,
   resolveLifetime,
   resolveSubmitOptions,
+  UNCONDITIONAL,
   type UpdateOptions,
   WRITE_OPTIONS,
   type WriteLifetime,
@@ -248,7 +249,7 @@ export class Values {
   async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
     rejectUnknownOptions(options, PUT_OPTIONS)
     const { expected, ephemeral } = options
-    rejectUndefinedCondition(options, 'expected', "Write `entry?.version ?? 'absent'`")
+    rejectUndefinedCondition(options, 'expected', UNCONDITIONAL, "Write `entry?.version ?? 'absent'`")
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
     const submitOptions = this.#submitOptions(options)
@@ -354,7 +355,7 @@ export class Values {
     if (typeof options === 'string') rejectArgument(options, 'store.delete()', 'For several keys, use deleteMany()')
     rejectUnknownOptions(options, ['expected', ...WRITE_OPTIONS])
     const { expected } = options
-    rejectUndefinedCondition(options, 'expected', 'Delete only if there is an entry')
+    rejectUndefinedCondition(options, 'expected', UNCONDITIONAL, 'Delete only if there is an entry')
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     rejectExpiredVersion(this.#core, write)
@@ -472,16 +473,29 @@ export class Values {
    * @throws OptionError; TsunagiError `ERR_CLOSED`. The iterator throws `ERR_LIMIT` if too many changes were not read,
    *   and `ERR_STORE_SPLIT`
    */
-  watch<T extends Sendable = Term>(options?: WatchOptions): StoreWatch<T>
+  watch<T extends Sendable = Term>(...options: [] | [options: WatchOptions]): StoreWatch<T>
   watch<T extends Sendable = Term>(key: Key, options?: Omit<WatchOptions, 'prefix'>): StoreWatch<T>
-  watch<T extends Sendable = Term>(first: Key | WatchOptions = {}, second: WatchOptions = {}): StoreWatch<T> {
-    const [key, options] = isKey(first) ? [first, second] : [undefined, { ...second, ...first }]
+  watch<T extends Sendable = Term>(
+    ...given: [first?: Key | WatchOptions, second?: WatchOptions | undefined]
+  ): StoreWatch<T> {
+    const [first = {}, second] = given
+    if (given.length > 0 && given[0] === undefined) {
+      throw new OptionError(
+        'key',
+        undefined,
+        '',
+        'key: undefined would watch every key. Call watch() if that is intended',
+      )
+    }
+    if (!isKey(first)) rejectArgument(second, 'store.watch()', 'Pass all options in the first argument')
+
+    const [key, options] = isKey(first) ? [first, second ?? {}] : [undefined, first]
     rejectUnknownOptions(
       options,
       key === undefined ? ['prefix', 'snapshot', 'signal', 'capacity'] : ['snapshot', 'signal', 'capacity'],
     )
-    const { prefix = '', snapshot = true, capacity = 100_000, signal } = options
-    if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
+    const { snapshot = true, capacity = 100_000, signal } = options
+    const prefix = resolvePrefix(options)
 
     const only = key === undefined ? undefined : keyText('', key)
     return new StoreWatch<T>(this.#core, {

@@ -1,5 +1,12 @@
 import { OptionError } from '../../base/errors.ts'
-import { duration, integer, MIN_TIMESTAMP_MS, oneOf, rejectUnknownOptions } from '../../base/options.ts'
+import {
+  duration,
+  integer,
+  MIN_TIMESTAMP_MS,
+  oneOf,
+  rejectUndefinedCondition,
+  rejectUnknownOptions,
+} from '../../base/options.ts'
 import { WAIT_OPTIONS } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
@@ -22,8 +29,8 @@ export interface WriteLifetime extends Omit<Lifetime, 'ttl'> {
 
 /** The changes that `store.write` applies atomically. `Value` is the type of the values to write. */
 export interface Changes<Value extends Sendable = Term> {
-  readonly put?: Iterable<readonly [key: Key, value: Value, lifetime?: WriteLifetime]>
-  readonly delete?: Iterable<Key>
+  readonly put?: Iterable<readonly [key: Key, value: Value, lifetime?: WriteLifetime]> | undefined
+  readonly delete?: Iterable<Key> | undefined
 }
 
 /** Options of `store.put`. */
@@ -72,6 +79,9 @@ export interface CounterOptions {
 const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
 export const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
 const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
+
+/** The effect of dropping `expected` or `fence`. */
+export const UNCONDITIONAL = 'make the write unconditional'
 
 export const NO_OPTIONS: SubmitOptions = Object.freeze({})
 
@@ -122,7 +132,7 @@ export function resolveEphemeral({ ttl, stale }: WriteLifetime): Pick<Put, 'ttl'
 /** Validates and returns the options that the engine needs for a write. */
 export function resolveSubmitOptions(options: SubmitOptions): SubmitOptions {
   const { durability, fence, timeout, signal } = options
-  rejectUndefinedCondition(options, 'fence', 'Write only while there is a fencing token')
+  rejectUndefinedCondition(options, 'fence', UNCONDITIONAL, 'Write only while there is a fencing token')
   // Most writes set none of these.
   if ((durability ?? fence ?? timeout ?? signal) === undefined) return NO_OPTIONS
 
@@ -144,13 +154,6 @@ export function checkComputeOptions(core: StoreCore, options: ComputeOptions): v
   }
   resolveLifetime(core, options)
   if (options.durability !== undefined) checkDurability(options.durability, 'durability')
-}
-
-/** A condition that is present but undefined, as in `expected: entry?.version`, would make the write unconditional. */
-export function rejectUndefinedCondition(options: PutOptions, name: 'expected' | 'fence', fix: string): void {
-  if (options[name] !== undefined || !Object.hasOwn(options, name)) return
-  const message = `${name}: undefined would make the write unconditional. ${fix}, or leave the option out`
-  throw new OptionError(name, undefined, '', message)
 }
 
 export function checkVersion(version: unknown): void {

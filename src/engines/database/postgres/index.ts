@@ -12,19 +12,19 @@ import { checkName } from './schema.ts'
 /** Options of {@link postgres}. */
 export interface PostgresStoreOptions {
   /** The maximum number of connections for queries. A node opens one more for notifications. Default 3. */
-  readonly poolSize?: number
+  readonly poolSize?: number | undefined
   /**
    * The schema of the tables, which is created if necessary. Clusters with different schemas share nothing. By default,
    * existing tables on the `search_path` are used, and new ones go into `tsunagi` unless the `search_path` starts with a
    * schema other than `public`. Changing this option does not move any data.
    */
-  readonly schema?: string
+  readonly schema?: string | undefined
   /**
    * Returns the current password or token, and is called for each new connection. It replaces any other password. If it
    * throws, or takes more than 4 seconds, the node logs a warning and tries again. Stores share connections only if
    * their engines have the same function. See `docs/operate/passwords.md`.
    */
-  readonly password?: () => string | Promise<string>
+  readonly password?: (() => string | Promise<string>) | undefined
 }
 
 const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [passwordFunction] } as const

@@ -13,17 +13,17 @@ import { checkUrl, isLoginPassword } from './url.ts'
 /** Options of {@link redis}. */
 export interface RedisStoreOptions {
   /** The prefix of all keys and channels, so that several clusters can share a server. Default `tsunagi:`. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /**
    * Options for ioredis, such as `tls`, or `sentinels` and `name`. Its options for reconnecting and retrying are ignored.
    * `sentinelPassword` can also be a function, like `password`.
    */
-  readonly client?: object
+  readonly client?: object | undefined
   /**
    * Returns the current password or token. It is called whenever the node connects, and replaces the URL's password and
    * `?password_file=`. If it throws or hangs, the node logs that without the error's message, and tries again.
    */
-  readonly password?: () => string | Promise<string>
+  readonly password?: (() => string | Promise<string>) | undefined
 }
 
 const clientOptions: Check<object> = (value, option) => plainObject(value, option, 'an object of ioredis options')

@@ -31,13 +31,13 @@ import { NatsReceiver, Sequences } from './receiver.ts'
 
 interface EngineOptions {
   /** The prefix of all subjects. Clusters that share a server need different prefixes. Default `tsunagi`. */
-  readonly prefix?: string
+  readonly prefix?: string | undefined
   /** Bytes to buffer while disconnected. Messages beyond this limit are dropped and counted. Default 8 MiB. */
-  readonly buffer?: number
+  readonly buffer?: number | undefined
   /** The heartbeat interval, in milliseconds. Default 10,000. */
-  readonly heartbeatInterval?: number
+  readonly heartbeatInterval?: number | undefined
   /** The number of missed heartbeats after which a node is removed from the pub/sub. Default 3. */
-  readonly silentHeartbeats?: number
+  readonly silentHeartbeats?: number | undefined
 }
 
 /** Options for {@link nats}, including the connection options. */

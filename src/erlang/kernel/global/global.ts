@@ -25,7 +25,7 @@ export type Resolve = StandardMethod | readonly [module: string, name: string] |
 
 /** Options for `registerName` and `reRegisterName`. */
 export interface RegisterNameOptions {
-  readonly resolve?: Resolve
+  readonly resolve?: Resolve | undefined
   /** Stops waiting for the cluster's lock: the call rejects with the signal's reason, and nothing was registered. */
   readonly signal?: AbortSignal | undefined
 }
@@ -33,16 +33,16 @@ export interface RegisterNameOptions {
 /** Options for a `node.global` lock. Unless BEAM nodes share the lock, prefer `store.lock`, which takes `HoldOptions`. */
 export interface LockOptions {
   /** The nodes to lock. Default: this node and all connected visible ones. */
-  readonly nodes?: readonly string[]
+  readonly nodes?: readonly string[] | undefined
   /** How many times to retry while another requester holds the lock. Default: no limit. */
-  readonly retries?: number
+  readonly retries?: number | undefined
   /** Cancels the retries: the call rejects with the signal's reason, and nothing is locked. */
   readonly signal?: AbortSignal | undefined
   /**
    * The process that holds the lock. The lock is released when the process exits. Default: this node, so that the lock
    * lasts until it is deleted or the node disconnects.
    */
-  readonly process?: Process
+  readonly process?: Process | undefined
 }
 
 /** Options for `trans`. */
@@ -142,7 +142,7 @@ export class Global {
    *
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000)
    */
-  async sync(options: WaitOptions & { readonly nodes?: readonly string[] } = {}): Promise<void> {
+  async sync(options: WaitOptions & { readonly nodes?: readonly string[] | undefined } = {}): Promise<void> {
     const service = this.#requireServer()
     rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     const { nodes, ...limits } = options

@@ -26,7 +26,7 @@ export interface LockHolder {
 /** Options for setting a lock. */
 export interface SetLockOptions {
   /** How many times to retry while the lock is taken. Default: no limit. */
-  readonly retries?: number
+  readonly retries?: number | undefined
   readonly signal?: AbortSignal | undefined
 }
 

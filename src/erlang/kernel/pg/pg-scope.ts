@@ -3,7 +3,7 @@ import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
 import { Callbacks, emit, warnAboutUnknownEvents } from '../../../base/events.ts'
 import { getOrAdd } from '../../../base/maps.ts'
-import { integer, rejectUnknownOptions } from '../../../base/options.ts'
+import { integer, rejectUnknownOptions, withDefaults } from '../../../base/options.ts'
 import { AsyncQueue } from '../../../base/queue.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
 import type { Link } from '../../link/link.ts'
@@ -261,7 +261,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
       this.#queues.delete(queue)
     }
 
-    const queue = new AsyncQueue<PgEvent>({ capacity: 10_000, ...options, onClose })
+    const queue = new AsyncQueue<PgEvent>(withDefaults(options, { capacity: 10_000, onClose }))
     if (!queue.closed) {
       end = this.#listen(key, (event) => queue.push(event))
       this.#queues.add(queue)
@@ -344,7 +344,7 @@ export interface PgMonitorOptions {
    * How many events are buffered for a slow reader. Beyond that the oldest is dropped, see {@link PgMonitor.dropped}.
    * Default 10,000.
    */
-  readonly capacity?: number
+  readonly capacity?: number | undefined
 }
 
 /** Options for a monitor that sends messages to a process. */

@@ -50,12 +50,12 @@ export type ExposedFunctions = Readonly<Record<string, ExposedFunction | Exposed
  */
 export interface ExposeOptions {
   /** Overrides the node's term options for the arguments and results of these functions. */
-  readonly terms?: OwnTermOptions
+  readonly terms?: OwnTermOptions | undefined
   /**
    * Standard Schemas by function name, for the list of arguments and for the result. They are checked on this node,
    * whoever calls, and the values that they return replace the original ones.
    */
-  readonly schemas?: Readonly<Record<string, SchemaPair>>
+  readonly schemas?: Readonly<Record<string, SchemaPair>> | undefined
 }
 
 /** A handle to exposed functions. They stay exposed until it is closed. */

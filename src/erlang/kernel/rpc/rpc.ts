@@ -33,7 +33,7 @@ import type { RpcInvocation, RpcRunner } from './rpc-server.ts'
 /** Options for `node.rpc`. */
 export interface RpcOptions extends WaitOptions {
   /** How the result is decoded. Default: the node's term options. */
-  readonly terms?: DecodeOptions
+  readonly terms?: DecodeOptions | undefined
 }
 
 const ERPC = atom('erpc')

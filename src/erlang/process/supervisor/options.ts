@@ -30,23 +30,23 @@ export interface ChildOptions extends SpawnOptions {
    * as a binary. A child without an id is identified by its pid, and removed when it exits and is not restarted. Use
    * this for dynamic children, as with Elixir's `DynamicSupervisor`.
    */
-  readonly id?: string | Atom
+  readonly id?: string | Atom | undefined
   /**
    * When the child is restarted. `'permanent'` (default): always; `'transient'`: unless it exited with `normal`,
    * `shutdown` or `{shutdown, _}`; `'temporary'`: never, and the supervisor removes it.
    */
-  readonly restart?: Restart
+  readonly restart?: Restart | undefined
   /**
    * How the supervisor stops the child. A number is a timeout in milliseconds: the child is sent a `shutdown` exit
    * signal, and is killed if it is still running after the timeout. `'brutal_kill'` kills it immediately. Default 5000,
    * or `Infinity` for a nested supervisor.
    */
-  readonly shutdown?: number | 'brutal_kill'
+  readonly shutdown?: number | 'brutal_kill' | undefined
   /**
    * Whether the child's exit can trigger {@link SupervisorOptions.autoShutdown}. Not allowed for permanent children.
    * Default false.
    */
-  readonly significant?: boolean
+  readonly significant?: boolean | undefined
 }
 
 /** A GenServer: its class, a function that returns one, or an object of handlers. */
@@ -81,26 +81,26 @@ export type ChildSpec = ServerChild | ProcessChild | SupervisorChild | ResourceC
 /** Options for `node.supervise`. */
 export interface SupervisorOptions {
   /** The supervisor's registered name. */
-  readonly name?: string
+  readonly name?: string | undefined
   /**
    * Which children are restarted when a child exits. `'one_for_one'` (default): only that child; `'one_for_all'`: all
    * children; `'rest_for_one'`: that child and those that were started after it.
    */
-  readonly strategy?: 'one_for_one' | 'one_for_all' | 'rest_for_one'
+  readonly strategy?: 'one_for_one' | 'one_for_all' | 'rest_for_one' | undefined
   /**
    * If there are more restarts than this within `maxSeconds`, the supervisor exits with `shutdown`. Default 3, as in
    * Elixir.
    */
-  readonly maxRestarts?: number
+  readonly maxRestarts?: number | undefined
   /** The time window for `maxRestarts`, in seconds. Default 5. */
-  readonly maxSeconds?: number
+  readonly maxSeconds?: number | undefined
   /**
    * Whether the supervisor exits with `shutdown` when significant children exit and are not restarted. `'never'`
    * (default); `'any_significant'`: when any of them has exited; `'all_significant'`: when all of them have.
    */
-  readonly autoShutdown?: 'never' | 'any_significant' | 'all_significant'
+  readonly autoShutdown?: 'never' | 'any_significant' | 'all_significant' | undefined
   /** The children, which are started in this order and stopped in reverse order. */
-  readonly children?: readonly ChildSpec[]
+  readonly children?: readonly ChildSpec[] | undefined
 }
 
 /** A validated child specification with defaults filled in. */
