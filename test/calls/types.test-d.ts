@@ -164,12 +164,13 @@ it('schemas must fit their methods, without the signals', () => {
   node.expose({ pricing }, { schemas: { prices: { quote } } })
 })
 
-it('an interceptor must return the result', () => {
-  // @ts-expect-error: the caller would get undefined.
-  const forgetful: Interceptor = async (_, next) => {
+it('an interceptor returns the result or nothing', () => {
+  const logging: Interceptor = async (_, next) => {
     await next()
   }
-  expectTypeOf(forgetful).toBeFunction()
+  // @ts-expect-error: the caller expects the method's result.
+  const replacing: Interceptor = async () => 1
+  expectTypeOf([logging, replacing]).toBeArray()
 })
 
 it('a test can fake the current call with a caller and a signal', () => {

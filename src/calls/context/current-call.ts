@@ -52,7 +52,8 @@ export interface ProxyCall extends CallInfo {
 }
 
 /**
- * Runs around each call. It must return the result of `next`, which continues the call, or throw.
+ * Runs around each call, which `next` continues. If it returns nothing, the call has the result or the error of its last
+ * `next()`, or fails with `ERR_UNSUPPORTED` if there was none.
  *
  * @example
  * const authenticate: Interceptor = async (call, next) => {
@@ -63,7 +64,8 @@ export interface ProxyCall extends CallInfo {
 export type Interceptor<Call = ProviderCall> = <Result>(
   call: Call,
   next: () => Promise<Result>,
-) => Result | Promise<Result>
+  // biome-ignore lint/suspicious/noConfusingVoidType: a function without `return` is not assignable to `undefined`.
+) => Result | void | Promise<Result | void>
 
 /** A {@link ProviderCall}, with the members that applications do not see. */
 export interface ServedCall extends ProviderCall {

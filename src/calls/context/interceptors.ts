@@ -1,8 +1,9 @@
 import { bindContext } from '../../base/async-context.ts'
-import { OptionError } from '../../base/errors.ts'
+import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { fn, plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
 import { type CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from '../streams/streams.ts'
-import { type Interceptor, runDetached } from './current-call.ts'
+import { type CallInfo, type Interceptor, runDetached } from './current-call.ts'
 
 /** What {@link guardCall} does when a call ends. */
 export interface CallGuard {
@@ -53,6 +54,9 @@ async function mapError(error: unknown, guard: CallGuard): Promise<unknown> {
   return (await guard.mapError?.(error)) ?? error
 }
 
+/** The guarded version of each stream, which is the outcome if the interceptor does not return it. */
+const guardedStreams = new WeakMap<object, AsyncIterable<unknown>>()
+
 /** A generator would not do: its `finally` block never runs if it is closed before its first read. */
 function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIterable<unknown> {
   const reader = openSource(source)
@@ -92,6 +96,7 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
   const own = streamOwners.get(source) ?? ignore
   streamOwners.set(guarded, own)
   own(guarded)
+  guardedStreams.set(source, guarded)
   return guarded
 }
 
@@ -101,17 +106,54 @@ function ignore(): void {}
 type Link<Call> = (call: Call, inner: () => Promise<unknown>) => () => Promise<unknown>
 
 /** Checks an `intercept` option, and combines a list into one interceptor. The first is outermost. @throws OptionError */
-export function resolveInterceptors<Call>(given: unknown, link: Link<Call>): Interceptor<Call> | undefined {
+export function resolveInterceptors<Call extends CallInfo>(
+  given: unknown,
+  link: Link<Call>,
+): Interceptor<Call> | undefined {
   if (given === undefined) return undefined
-  if (!Array.isArray(given)) return fn(given as Interceptor<Call>, 'intercept')
+  if (!Array.isArray(given)) return keepOutcome(fn(given, 'intercept'))
   if (given.some((each) => typeof each !== 'function')) throw new OptionError('intercept', given, 'a list of functions')
   if (given.length === 0) return undefined
 
-  return (given as Interceptor<Call>[]).reduceRight(
-    (inner, outer) =>
-      <Result>(call: Call, next: () => Promise<Result>) => {
-        const runInner = async (): Promise<Result> => inner(call, next)
-        return outer(call, link(call, runInner) as typeof next)
-      },
-  )
+  return (given as Interceptor<Call>[])
+    .map(keepOutcome)
+    .reduceRight((inner, outer) => <Result>(call: Call, next: () => Promise<Result>) => {
+      const runInner = async (): Promise<unknown> => inner(call, next)
+      return outer(call, link(call, runInner) as typeof next)
+    })
+}
+
+/** Makes an interceptor that returns `undefined` pass on the result or the error of its last `next()`. */
+function keepOutcome<Call extends CallInfo>(intercept: Interceptor<Call>): Interceptor<Call> {
+  return <Result>(call: Call, next: () => Promise<Result>) => {
+    let last: Promise<Result> | undefined
+    let hasEmptyResult = false
+    let isRefused = false
+
+    const trackedNext = (): Promise<Result> => {
+      // The caller has been told that the method was not called, so a callback must not run it later.
+      if (isRefused) return new Promise(ignore)
+      // An interceptor that races two attempts of a method without a result must not wait for the loser. A single
+      // attempt gets no extra handler, which would keep V8 from tracing an error's stack to the caller.
+      last?.then((value) => (hasEmptyResult ||= value === undefined), ignore)
+      last = next()
+      return last
+    }
+    const settle = (result: unknown): unknown => {
+      if (result !== undefined || hasEmptyResult) return result
+      if (last !== undefined) return last.then(withGuards)
+      const why = 'an interceptor returned nothing without calling next(). Call it, return a result, or throw'
+      isRefused = true
+      throw new TsunagiError('ERR_UNSUPPORTED', `${call.module}.${call.method} was not called: ${why}`)
+    }
+
+    const result = intercept(call, trackedNext)
+    if (last !== undefined && result === last) return last
+    return (isPromiseLike(result) ? Promise.resolve(result).then(settle) : settle(result)) as Promise<Result>
+  }
+}
+
+function withGuards(result: unknown): unknown {
+  const guarded = guardedStreams.get(result as object)
+  return guarded === undefined ? result : withGuards(guarded)
 }
