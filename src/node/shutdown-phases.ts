@@ -1,4 +1,4 @@
-// The phases of `node.leave()`, what each waits for, and for how long. `docs/guarantees/shutdown.md` has the same table.
+// The phases of `node.leave()`, what each waits for, and for how long. `docs/guarantees/shutdown.md` summarizes them.
 
 /** A node passes through every phase, in this order. A phase with nothing to wait for takes no time. */
 export const PHASES = [

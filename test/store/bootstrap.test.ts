@@ -111,7 +111,7 @@ describe('a new store', () => {
   })
 
   describeTools('with TLS', ['openssl'], () => {
-    it('keeps the data, by the steps in docs/operate/bootstrap.md', async () => {
+    it('keeps the data, by the steps in docs/operate/tls.md', async () => {
       using folder = new Folder()
       await using cluster = await Cluster.create()
       const options = { cluster: 'shop', stores: `file:${folder.path}`, store: quick }
