@@ -178,10 +178,13 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
         async crashInMigration(store, keys, pause) {
           const migration = await cluster.beginMigration(store)
           for (let moved = 0; moved < keys; moved++) await migration.moveKey()
+          const successor = await cluster.replicaOf(migration.source)
           await replace(migration.source)
           await pause()
           await cluster.repair(migration.target)
           await cluster.recover()
+          // The crashed primary follows whichever shard claims its last slot, which can be the migration's target.
+          await cluster.follow(migration.source, successor)
         },
       },
     }

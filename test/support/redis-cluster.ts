@@ -65,8 +65,10 @@ export class RedisCluster implements AsyncDisposable {
   }
 
   async replicaOf(primary: RedisServer): Promise<RedisServer> {
-    const members = await this.#members()
-    return members.find(({ primaryId }) => primaryId === this.#ids.get(primary))?.server as RedisServer
+    const replica = (await this.#members()).find(({ primaryId }) => primaryId === this.#id(primary))
+    if (replica === undefined)
+      throw new Error(`${this.addressOf(primary)} has no replica:\n${await this.#ask('cluster', 'nodes')}`)
+    return replica.server
   }
 
   async primaries(): Promise<RedisServer[]> {
@@ -112,6 +114,12 @@ export class RedisCluster implements AsyncDisposable {
       await replica.command('cluster', 'failover')
       abandonedAt = performance.now() + MANUAL_FAILOVER_MS
     }
+    await this.settle()
+  }
+
+  /** Makes a server that has no slots the replica of a primary. */
+  async follow(replica: RedisServer, primary: RedisServer): Promise<void> {
+    await expectOk(replica, 'cluster', 'replicate', this.#id(primary))
     await this.settle()
   }
 
