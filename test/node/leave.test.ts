@@ -2,10 +2,11 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
+import { deferred } from '../../src/base/wait.ts'
 import { staticNodes } from '../../src/cluster/index.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
 import { atom } from '../../src/erlang/term/index.ts'
-import { type From, guardCall, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { type From, guardCall, type LockHandle, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
 import { internalsOf } from '../../src/node/internals.ts'
 import { storeInternals } from '../../src/store/store.ts'
 import { startCluster } from '../../src/testing/index.ts'
@@ -127,6 +128,26 @@ describe('leave', () => {
     const [isLate] = await Promise.all([wasLate, node.leave({ deadline: 2000 })])
 
     expect(isLate).toBe(false)
+  })
+
+  it.for(['function', 'handle', 'singleton'])('lets a holder (%s) wait for an inner lock', async (form) => {
+    await using cluster = await startCluster(2)
+    const [node, other] = cluster.nodes
+    const store = node.store()
+    const invoice = await other.store().lock('invoice')
+    const billed = deferred<unknown>()
+    const bill = ({ signal }: LockHandle) => {
+      signal.addEventListener('abort', () => void invoice.release())
+      return store.lock('invoice', () => 'billed').then(billed.resolve, billed.resolve)
+    }
+    if (form === 'function') void store.lock('run', bill)
+    else if (form === 'singleton') store.singleton('run', bill)
+    else void store.lock('run').then((lock) => bill(lock).then(lock.release))
+    await expect.poll(() => store.roles).toContainEqual(expect.objectContaining({ name: 'invoice', waiting: 1 }))
+
+    await node.leave()
+
+    expect(await billed.promise).toBe('billed')
   })
 
   it('does not grant a lock to a waiter once it has aborted the holder', async () => {

@@ -44,6 +44,7 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
   readonly #candidacy: Candidacy | undefined
   readonly #stopListening: () => void
   #last: Holder | undefined
+  #ownFence: number | undefined
 
   /** Use `store.leader`. */
   constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
@@ -52,7 +53,7 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
     this.name = name
     this.#self = self
     this.#roles = roles
-    this.#last = this.#holder
+    this.#observe()
     this.#stopListening = roles.onChange('leader', name, () => this.#changed())
 
     if (!isCandidate) return
@@ -71,16 +72,16 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
    * names, which processes on a server engine can share.
    */
   get isSelf(): boolean {
-    return this.node === this.#self && !this.#roles.isHeldByNamesake('leader', this.name)
+    this.#roles.checkLeases()
+    return this.#leads
   }
 
   /**
-   * A fencing token that increases with each new leader, or undefined if there is no leader. Pass it to writes so that
-   * they fail if the leader has changed.
+   * The fencing token of this node's latest term, or undefined if it has never led. Read it when a piece of work starts,
+   * and pass it to that work's writes, so that they fail once the term has ended.
    */
   get fence(): number | undefined {
-    this.#roles.checkLeases()
-    return this.#holder?.fence
+    return this.isSelf ? this.#holder?.fence : this.#ownFence
   }
 
   /**
@@ -99,9 +100,18 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
     return this.#roles.holder('leader', this.name)
   }
 
+  get #leads(): boolean {
+    return this.#holder?.node === this.#self && !this.#roles.isHeldByNamesake('leader', this.name)
+  }
+
+  #observe(): void {
+    this.#last = this.#holder
+    if (this.#leads) this.#ownFence = this.#last?.fence
+  }
+
   #changed(): void {
     const before = this.#last
-    this.#last = this.#holder
+    this.#observe()
     if (this.#last?.fence !== before?.fence) emit(this, 'change', this.#last?.node)
   }
 }

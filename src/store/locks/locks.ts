@@ -29,6 +29,8 @@ export class Locks {
   readonly #roles: Roles
   readonly #conditions: Conditions
   readonly #isLate: () => boolean
+  /** The locks that are held through a handle. No async context tells which code runs under them. */
+  readonly #handles = new Set<RoleRequest>()
 
   /** @param isLate whether `node.leave()` has been called, and the incoming calls from before it have finished */
   constructor(
@@ -56,8 +58,9 @@ export class Locks {
   async acquire(name: string, options?: HoldOptions): Promise<AcquiredLock> {
     const [granted, finished] = [deferred<LockHandle>(), deferred()]
     const hold = (request: RoleRequest): Promise<void> => {
+      this.#handles.add(request)
       granted.resolve(toHandle(request))
-      return finished.promise
+      return finished.promise.then(() => void this.#handles.delete(request))
     }
     const released = this.#hold(name, hold, options).catch(granted.reject)
     const release = (): Promise<void> => {
@@ -93,8 +96,14 @@ export class Locks {
       onTimeout,
       awaitsRelease: true,
       isApplication: true,
+      isNested: LockScope.isInsideRole || this.#hasHandleBesides(name),
     })
     return holdSingletonsUntil(held)
+  }
+
+  #hasHandleBesides(name: string): boolean {
+    for (const handle of this.#handles) if (handle.name !== name) return true
+    return false
   }
 }
 

@@ -20,6 +20,8 @@ export class RoleRequest implements HeldRole {
   readonly name: string
   isApplication = false
   gracePeriod = 0
+  /** The request may come from the holder of another role, which cannot finish without it. */
+  isNested = false
   /** 0 until the role is granted. */
   fence = 0
   isAborted = false

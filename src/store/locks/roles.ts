@@ -76,6 +76,8 @@ interface HoldLimits extends HoldOptions {
   readonly awaitsRelease?: boolean
   /** Whether the application's own code runs under the role: see {@link Roles.stopApplication}. */
   readonly isApplication?: boolean
+  /** See {@link RoleRequest.isNested}. */
+  readonly isNested?: boolean
 }
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
@@ -265,6 +267,7 @@ export class Roles {
     const request = new RoleRequest(kind, name, this.checkLeases)
     request.isSingleAttempt = options.timeout === 0
     request.isApplication = options.isApplication === true
+    request.isNested = options.isNested === true
     request.gracePeriod = options.gracePeriod ?? 0
     const key = this.#candidates.join(kind, name, options.concurrency)
     this.#requests.set(key, request)
@@ -317,7 +320,7 @@ export class Roles {
 
   /**
    * Aborts the application's singletons or lock requests, while the leaving node can still serve their cleanup. New
-   * locks can still be taken, because cleanup code may need them. Idempotent.
+   * locks can still be taken, and nested requests keep waiting, because the holders may need them. Idempotent.
    */
   stopApplication(kind: RoleKind): void {
     if (!this.#stoppedKinds.has(kind)) this.#abortApplication(kind)
@@ -338,7 +341,8 @@ export class Roles {
   #abortApplication(kind: RoleKind): void {
     this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
-      if (request.isApplication && request.kind === kind) request.retire()
+      const isNeeded = request.isNested && request.fence === 0 && !this.#refusesLocks
+      if (request.isApplication && request.kind === kind && !isNeeded) request.retire()
     }
   }
 

@@ -79,6 +79,11 @@ export class LockScope {
     return this.#state === 'running' || this.#isLost || this.role.kind === 'singleton'
   }
 
+  /** Whether the calling code runs under a role that this node has not released. */
+  static get isInsideRole(): boolean {
+    return enclosingScopes().some((scope) => scope.#state !== 'ended')
+  }
+
   /** Whether the calling code runs in this scope. */
   get isCurrent(): boolean {
     return enclosingScopes().includes(this)

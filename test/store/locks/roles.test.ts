@@ -167,19 +167,32 @@ describe('a leader', () => {
     expect([first.isSelf, second.isSelf]).toEqual([true, false])
     const third = b.leader('x')
     await seen(() => expect(c.roles).toMatchObject([{ waiting: 1 }]))
-    const { fence } = second
-    expect(fence).toBe(first.fence)
+    const { fence } = first
+    expect([second.fence, third.fence]).toEqual([undefined, undefined])
     await c.put('k', 1, { fence: fence as number })
     const changes: (string | undefined)[] = []
     second.on('change', (node) => changes.push(node))
     await first.close()
     await seen(() => expect(third.isSelf).toBe(true))
     await seen(() => expect(changes).toEqual(['b@127.0.0.1']))
-    expect(second.fence).toBeGreaterThan(fence as number)
+    expect(third.fence).toBeGreaterThan(fence as number)
     await expect(c.put('k', 1, { fence: fence as number })).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
     await nodes[1]?.close()
     await seen(() => expect(changes).toEqual(['b@127.0.0.1', undefined]))
     await second.close()
+  })
+
+  it("never offers its successor's token", async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = (await openStores(cluster, NAMES)).stores
+    const [first, observer] = [a.leader('x'), a.leader('x', { candidate: false })]
+    await seen(() => expect(observer.isSelf).toBe(true))
+    const next = b.leader('x')
+    await first.close()
+    await seen(() => expect([next.isSelf, observer.node]).toEqual([true, 'b@127.0.0.1']))
+
+    for (const { fence } of [first, observer])
+      await expect(a.put('k', 1, { fence: fence as number })).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
   })
 })
 

@@ -86,14 +86,14 @@ export const ROLE_CHECKS: readonly Expectation<StoreTrial>[] = [
 
   roleCheck('elects the next leader when the leader leaves', async ([a, b, c], trial) => {
     const observer = a.leader('chief', { candidate: false })
-    c.leader('chief')
-    await untilLeader(observer, trial.name(2))
-    const first = observer.fence as number
+    const chief = c.leader('chief')
+    await Promise.all([observer, chief].map((election) => untilLeader(election, trial.name(2))))
+    const first = chief.fence as number
 
     const successor = b.leader('chief')
     await c.close()
     await Promise.all([observer, successor].map((election) => untilLeader(election, trial.name(1))))
-    ok((observer.fence as number) > first, 'the fencing token did not increase')
+    ok((successor.fence as number) > first, 'the fencing token did not increase')
   }),
 
   roleCheck('stops a singleton before it starts on another node', async ([a, b]) => {
