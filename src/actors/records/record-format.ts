@@ -3,8 +3,10 @@
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State, Links?, RemovedFields?],
 //                     [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]], AlarmFailures, StorageId,
 //                     [0, Deletions], [], [Crashes, NotBefore]].
-//                    The last five are optional. `object-graph.ts` describes the links. For its merges, 1.x stored more
-//                    in the two fields after the storage ID, and in a further one.
+//                    The last five are optional. `object-graph.ts` describes the links. `RemovedFields` names the initial
+//                    state's top-level fields that the actor has removed, so that a start does not add them again.
+//                    `Deletions` is positive if the actor has been deleted. For its merges, 1.x stored more in the two
+//                    fields after the storage ID, and in a further one.
 //   alarm:Class:Id   When the alarm is due, in milliseconds since 1970. Hosts watch these keys instead of every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../../base/errors.ts'

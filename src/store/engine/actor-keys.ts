@@ -1,4 +1,4 @@
-// The keys of the actors' store, which backups must also understand. `docs/internals/formats.md` describes the values.
+// The keys of the actors' store, which backups must also understand. `actors/records/record-format.ts` describes the records.
 import { decode } from '../../erlang/term/index.ts'
 
 /** Prefix of actors' records. The actor's address follows. */

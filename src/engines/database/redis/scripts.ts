@@ -1,4 +1,20 @@
 // The Lua scripts of the Redis driver. `KEYS[1]` is a store's main hash, and its other keys share that name's hash tag.
+//
+// A store's keys start with `tsunagi:{NAME}`. A record is four big-endian doubles (version, stale time, expiry time and
+// owner, with 0 for none), followed by the value.
+//
+//   (no suffix)            hash         `format`, `id`, `version`, and `live:`, `commit:` and `channel:` for each session
+//   :entries               hash         the record of each key
+//   :keys, :expiries       sorted set   the keys, by name and by expiry time
+//   :changes               sorted set   by version: a 32-bit ordinal, a 32-bit key length, the key and its record
+//   :sessions, :watches    hash         each session's state and prefixes, in MessagePack
+//   :owned:SESSION         set          the session's ephemeral keys
+//   :touch                              written and deleted in one script, so that `WAIT` has a write to wait for
+//   :absent                             never exists. On a cluster, each script declares it, so that a migrating slot
+//                                       rejects the script before it starts
+//
+// A session's channel is `tsunagi:wake:UUID` on a single server. On a cluster, it is `tsunagi:{NAME}:wake:UUID:sharded`,
+// which is in the store's slot and needs `SPUBLISH`.
 
 import { NODE_PREFIX, PAGE_BYTES, PAGE_ROWS, REFUSED, SESSION_RETENTION_MS, SHARED_PREFIXES } from '../driver.ts'
 
