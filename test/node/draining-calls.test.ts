@@ -1,5 +1,5 @@
 /** @module-tag long */
-// The table of what a draining call can use, from docs/guarantees/shutdown.md.
+// What a draining call can use, from docs/guarantees/shutdown.md.
 import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'

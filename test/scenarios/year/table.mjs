@@ -1,4 +1,4 @@
-// An ordinary year: what each event may cost on each setup. The table in docs/start/where-data-lives.md states the same for users.
+// An ordinary year: what each event may cost on each setup. docs/start/where-data-lives.md states the same for users.
 import { DATABASE_URL, LIMITED_URL, POOLER_URL, REDIS_URL } from '../recipes/network.mjs'
 import { EVERYTHING, NO_DATABASE, NOTHING, ONE_NODE, OVERLAP, SINCE_BACKUP } from './outcomes.mjs'
 
