@@ -639,7 +639,7 @@ describeEngines('connection state recovery', (on) => {
     expect(client.recovered).toBe(true)
   })
 
-  it('restores a session whose server was killed after the disconnect', async () => {
+  it("starts a new session if the client's server was killed", async () => {
     await using broker = on.engine && (await NatsServer.start())
     await using stage = new Stage()
     await using scene = await Scene.open()
@@ -658,7 +658,7 @@ describeEngines('connection state recovery', (on) => {
     other.kill('SIGKILL')
     await other.exited
     io.emit('missed')
-    expect([await move(client, port), client.recovered]).toEqual([[['missed']], true])
+    expect([await move(client, port), client.recovered]).toEqual([[], false])
   })
 
   it.each([false, true])(

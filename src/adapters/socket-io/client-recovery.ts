@@ -14,9 +14,9 @@ import {
   type SocketOperation,
 } from './messages.ts'
 import { catchUp, type SavedSession } from './missed-events.ts'
+import { MissingNodes, type MissingNodesHost } from './missing-nodes.ts'
 import type { ClaimReply, PeerServers } from './peer-servers.ts'
 import { type RecoveryBudget, RecoveryLog, type SocketEffect } from './recovery-log.ts'
-import { type BackupHost, SessionBackups } from './session-backups.ts'
 import { SessionCustody } from './session-custody.ts'
 import { restoredData } from './session-data.ts'
 import { type ServerSocket, SocketHistories } from './socket-histories.ts'
@@ -27,7 +27,7 @@ const POLL_MS = 100
 const CLOSE_DELAY_MS = 1_000
 
 /** What recovery needs from its adapter. */
-export interface RecoveryHost extends BackupHost {
+export interface RecoveryHost extends Pick<MissingNodesHost, 'isDown'> {
   readonly uid: string
   readonly retentionMs: number
   readonly budget: RecoveryBudget
@@ -53,18 +53,20 @@ interface Reconnecting {
  * reconnects, the missed events come from three sources, each of which continues from the previous one's clock:
  *
  * 1. The session's owner gives it up, along with the events in its own log.
- * 2. The client's new server adds the events that the owner had not received yet.
+ * 2. The client's new server adds the events that the owner had not received yet. It first asks every server and
+ *    emitter for a reply, which follows all their earlier events. If one cannot be reached, the client does not recover.
  * 3. Once the middleware has accepted the socket, that server adds the events that have arrived since.
  */
 export class ClientRecovery {
   readonly log: RecoveryLog
   readonly histories: SocketHistories
-  readonly backups: SessionBackups
+  readonly missing: MissingNodes
   readonly #host: RecoveryHost
   readonly #custody: SessionCustody
   readonly #reconnecting = new Map<string, Reconnecting>()
-  /** Only a `serving` server restores sessions. An `offline` one has lost its broker, and a `retired` one is closing. */
+  /** Only a `serving` server restores sessions. An `offline` one has lost its broker or a peer. A `retired` one is closing. */
   #state: 'serving' | 'offline' | 'retired' = 'serving'
+  #hasBroker = true
   #hasUnsentSessions = false
   #nextSweep = 0
 
@@ -74,7 +76,7 @@ export class ClientRecovery {
     this.log = new RecoveryLog(senderName(uid), retentionMs, budget)
     this.histories = new SocketHistories(this.log)
     this.#custody = new SessionCustody(uid, this.log, retentionMs, budget.maxBytes)
-    this.backups = new SessionBackups(host, this.#custody, this.log)
+    this.missing = new MissingNodes({ isDown: host.isDown, onChange: () => this.#updateState() })
   }
 
   get hasSessions(): boolean {
@@ -106,11 +108,7 @@ export class ClientRecovery {
     this.#sweep()
     const previousOffset = log.offset
     if (isNumbered) log.append(effect, sender, number)
-    else {
-      log.append(effect)
-      // The heir could not repeat this message.
-      this.backups.revoke()
-    }
+    else log.append(effect)
     if (this.#host.budget.enforce()) this.#host.onFull()
 
     const reached = number === 0 ? undefined : histories.alreadyReached(sender, number)
@@ -132,7 +130,6 @@ export class ClientRecovery {
   /** Records that an event has bypassed the log, so that the clients that it addresses cannot recover. */
   recordLoss(audience: Audience): void {
     this.log.append({ kind: 'unrepeatable', args: [], ...audience })
-    this.backups.revoke()
     if (this.#host.budget.enforce()) this.#host.onFull()
   }
 
@@ -142,14 +139,19 @@ export class ClientRecovery {
     if (message.heard !== undefined) {
       this.log.compare(senderName(message.uid), parseClock(message.heard), message.retentionMs)
     } else if (message.type === HANDOVER && this.#state !== 'retired') {
-      this.backups.discard(message.uid)
       this.#custody.receive(message.uid, message.data)
     }
     this.#sweep()
   }
 
-  /** A broker keeps nothing for a disconnected server, so any client may have missed events during an outage. */
-  setOnline(isOnline: boolean): void {
+  setOnline(hasBroker: boolean): void {
+    this.#hasBroker = hasBroker
+    this.#updateState()
+  }
+
+  /** Nobody keeps events for a server that is cut off, so any client may have missed some in the meantime. */
+  #updateState(): void {
+    const isOnline = this.#hasBroker && this.missing.isEmpty
     if (this.#state !== (isOnline ? 'offline' : 'serving')) return
     this.#state = isOnline ? 'serving' : 'offline'
     this.#custody.validFrom = isOnline ? monotonicNow() : Number.POSITIVE_INFINITY
@@ -179,7 +181,6 @@ export class ClientRecovery {
     this.#hasUnsentSessions = false
 
     const { peers, publish } = this.#host
-    this.backups.revoke()
     const handover = this.#custody.handOver(peers.successors)
     if (handover.successors.length > 0) return publish(HANDOVER, handover)
     publish(HANDOVER, { ...handover, sessions: [] })
@@ -198,6 +199,7 @@ export class ClientRecovery {
     const startedAt = monotonicNow()
     while (log.awaitsMessages(startedAt)) await pauseBriefly()
 
+    const { gaps } = log
     let claim = await this.#claim(pid, offset)
     for (const since = monotonicNow(); claim.claimed === 'connected' && monotonicNow() - since < CLOSE_DELAY_MS; ) {
       await pauseBriefly()
@@ -205,7 +207,9 @@ export class ClientRecovery {
     }
 
     const { claimed, position } = claim
-    if (!claimed || claimed === 'connected' || this.#state === 'offline') return undefined
+    if (!claimed || claimed === 'connected') return undefined
+    if (!(await this.#host.peers.reachAll()) || log.gaps !== gaps || this.#state === 'offline') return undefined
+
     const clock = parseClock(claimed.offset)
     const current = catchUp(log, claimed.session, mergeClocks(clock, log.unrelatedTo(clock, position)))
     if (current === undefined) return undefined
@@ -254,10 +258,8 @@ export class ClientRecovery {
       const { position } = this.log
       if (own !== null) return { claimed: own, position }
 
-      const inherited = this.backups.awaitInheritance(pid)
       const reply = await peers.claim(pid, offset)
       if (reply !== null) return { claimed: reply, position }
-      await inherited
       if (this.#custody.isInTransit(pid)) await pauseBriefly()
       else if (!this.#custody.has(pid)) return { claimed: null, position }
     }

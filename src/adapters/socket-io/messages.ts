@@ -7,7 +7,6 @@ import type { Term } from '../../erlang/term/index.ts'
 import { jsonTerm, withBuffers } from '../../erlang/term/json-values.ts'
 import { isBytes, isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { SavedSession } from './missed-events.ts'
-import type { BackupUpdate } from './session-backups.ts'
 import type { SessionHandover } from './session-custody.ts'
 
 const require = createRequire(import.meta.url)
@@ -19,10 +18,8 @@ export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<type
 
 /** The message type under which a session is encoded when it is saved. It is never sent. */
 export const SESSION = 'session'
-/** The message type with which a closing server passes on its sessions. */
+/** The message type with which a closing server or emitter says goodbye, and passes on its sessions. */
 export const HANDOVER = 'handover'
-/** The message type with which a server updates the copies of its sessions on its heir. */
-export const BACKUP = 'backup'
 /** The message type that reports a broadcast through a parent namespace. See `standbys.ts`. */
 export const PARENT_EVENT = 'parent-event'
 /** The message type that asks a server to stand by for a namespace. All other types are defined by Socket.IO. */
@@ -35,7 +32,6 @@ export type AdapterMessage = Envelope &
   (
     | { readonly type: typeof SESSION; readonly data: SavedSession }
     | { readonly type: typeof HANDOVER; readonly data: SessionHandover }
-    | { readonly type: typeof BACKUP; readonly data: BackupUpdate }
     | { readonly type: typeof STANDBY; readonly data: string }
     | { readonly type: typeof PARENT_EVENT; readonly data: Audience }
     | ClusterMessage
@@ -62,6 +58,8 @@ interface Envelope {
   heard?: string
   /** In heartbeats: the sender's `maxDisconnectionDuration`, or 0 without recovery. */
   retentionMs?: number
+  /** In heartbeats: the port on which the sender's node listens, if any. */
+  port?: number | undefined
 }
 
 type OperationType = (typeof MessageType)['BROADCAST' | 'SOCKETS_JOIN' | 'SOCKETS_LEAVE' | 'DISCONNECT_SOCKETS']
@@ -148,7 +146,7 @@ export function stripUnserializable(
   }
 }
 
-/** Decodes a message into a new object. Servers on one node share the term, and Socket.IO mutates received messages. */
+/** Decodes a message into a new object. Socket.IO mutates received messages. */
 export function fromTerm<T>(term: Term): T {
   return typeof term === 'string' ? expandMessage<T>(JSON.parse(term)) : (withBuffers(jsonTerm(term)) as T)
 }

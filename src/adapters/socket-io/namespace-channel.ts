@@ -104,8 +104,8 @@ export class NamespaceChannel {
   }
 
   /**
-   * Whether the servers on another node can no longer restore sessions, because its process has exited, or it has lost
-   * its broker. Silence proves neither: the node may be frozen, or serving clients on the other side of a partition.
+   * Whether the servers on another node have stopped sending events, because its process has exited, or it has lost its
+   * broker. Silence proves neither: the node may be frozen, or emitting on the other side of a partition.
    *
    * @param port the port on which that node listens, or 0
    */
@@ -115,8 +115,9 @@ export class NamespaceChannel {
     const isDetached = pubsub.isDetached(peer)
     if (isDetached !== undefined) return await isDetached
     if (pubsub.engine !== 'mesh' || pubsub.closed || pubsub.nodes().includes(peer)) return false
-    if (port || node.listening)
-      return (await probePort(peer, port, systemClock, new AbortController().signal)) === 'refused'
+    if (port !== 0) return (await probePort(peer, port, systemClock, new AbortController().signal)) === 'refused'
+    // A node without a port, such as a script, cannot be probed. It usually disconnects because it has exited.
+    if (node.listening) return true
 
     // Two nodes without ports are connected in memory, by `startCluster`.
     await node.ping(peer).catch(noop)

@@ -11,10 +11,10 @@ import type { EngineFactory } from '../../pubsub/index.ts'
 import { ClientRecovery, type RecoveryHost } from './client-recovery.ts'
 import {
   type AdapterMessage,
-  BACKUP,
   type BroadcastMessage,
   type EventPacket,
   fromTerm,
+  HANDOVER,
   isOperation,
   isRequest,
   isVolatile,
@@ -29,6 +29,7 @@ import type { SavedSession } from './missed-events.ts'
 import { NamespaceChannel } from './namespace-channel.ts'
 import { type ClaimReply, PeerServers } from './peer-servers.ts'
 import { RecoveryBudget } from './recovery-log.ts'
+import type { SessionHandover } from './session-custody.ts'
 import { withExactData } from './session-data.ts'
 import { senderName } from './vector-clock.ts'
 
@@ -38,6 +39,8 @@ const HEARTBEAT_TYPES: readonly unknown[] = [
   MessageType.HEARTBEAT,
   MessageType.ADAPTER_CLOSE,
 ]
+
+const NO_SESSIONS: SessionHandover = { id: '', sessions: [], clock: '', successors: [], adopted: [] }
 
 const budgets = new WeakMap<Server, RecoveryBudget>()
 
@@ -101,7 +104,10 @@ export class Participant {
       uid,
       // A deploy stops the old server next, which must know its successor. Other namespaces can be created at any time.
       delaysReadiness: Boolean(connectionStateRecovery) && namespace === '/',
-      onMessage: (message, from) => this.#handleMessage(message, from),
+      onMessage: (message, from) => {
+        this.recovery?.missing.delete(from)
+        this.#handleMessage(message, from)
+      },
       onResponse: (term) => this.#handleResponse(fromTerm(term)),
       onSendError: (error) => this.logFailure(error),
       onWithdrawal: () => this.retire(),
@@ -115,9 +121,10 @@ export class Participant {
     })
 
     // The adapter stops waiting for a silent peer as it does for a closed one, and counts it again with its next message.
-    this.#peerWatch = this.peers.watch(heartbeatTimeout, (peer) =>
-      owner.onMessage?.({ type: MessageType.ADAPTER_CLOSE, uid: peer, nsp: namespace }),
-    )
+    this.#peerWatch = this.peers.watch(heartbeatTimeout, (peer) => {
+      this.#lost(peer)
+      owner.onMessage?.({ type: MessageType.ADAPTER_CLOSE, uid: peer, nsp: namespace })
+    })
     this.#hasCustomParser = parser !== undefined
     this.#retentionMs = connectionStateRecovery ? (connectionStateRecovery.maxDisconnectionDuration ?? 120_000) : 0
     if (connectionStateRecovery)
@@ -143,7 +150,8 @@ export class Participant {
 
   /** Hands saved sessions over to another server. */
   retire(): void {
-    this.recovery?.retire()
+    if (this.recovery !== undefined) this.recovery.retire()
+    else if (this.role !== 'retired') this.publish(HANDOVER, NO_SESSIONS)
     this.role = 'retired'
     this.#isDraining = false
     this.channel.flush()
@@ -160,6 +168,7 @@ export class Participant {
     this.#peerWatch.cancel()
     this.channel.close()
     this.recovery?.log.close()
+    this.recovery?.missing.close()
     this.recovery = undefined
   }
 
@@ -174,11 +183,7 @@ export class Participant {
       publish: (type, data) => this.publish(type, data),
       forEachSocket: (target, visit) => this.#owner.forEachSocket?.(target, visit),
       onFull: () => this.logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
-      heir: () => (this.role === 'retired' ? undefined : this.remoteSuccessors[0]),
-      sendBackup: (heir, update) =>
-        this.sendTo(heir, BACKUP, { ...update, port: this.channel.node?.listening?.port ?? 0 }),
       isDown: (node, port) => this.channel.isDown(node, port),
-      onDown: (node) => this.#nodeDown(node),
     })
 
     const started = (): void => {
@@ -217,6 +222,7 @@ export class Participant {
       message.heard = [this.recovery?.log.heard, `${senderName(this.#uid)}:${this.#lastNumber}`].filter(Boolean).join()
       // A server that starts now must not choose a draining one as its successor.
       message.retentionMs = this.#isDraining ? 0 : Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      message.port = this.channel.node?.listening?.port
       this.recovery?.observe(message)
     }
     return message
@@ -309,7 +315,6 @@ export class Participant {
     this.#handleControl(message, node)
     if (!haveSuccessorsChanged) return
     this.recovery?.histories.startPeriod()
-    this.recovery?.backups.update()
     this.#owner.onSuccessorsChanged()
   }
 
@@ -323,24 +328,15 @@ export class Participant {
 
   #handleControl(message: AdapterMessage, node: string): void {
     this.recovery?.observe(message)
-    if (message.type === BACKUP) {
-      this.recovery?.backups.receive(message.uid, node, message.data)
-    } else if (message.type === MessageType.INITIAL_HEARTBEAT) {
+    if (message.type === MessageType.INITIAL_HEARTBEAT) {
       // Reply only to the sender's node. Socket.IO would reply to all servers.
       this.#announce(node)
       this.#owner.onMessage?.({ ...message, type: MessageType.HEARTBEAT })
     } else if (message.type === MessageType.SERVER_SIDE_EMIT && message.data.packet[0] === RESTORE) {
       const [, pid, offset] = message.data.packet
-      this.#answerClaim(message.uid, message.data.requestId, pid, offset).catch((error) => this.logFailure(error))
+      const reply = { requestId: message.data.requestId, packet: this.recovery?.release(pid, offset) ?? null }
+      this.respond(message.uid, this.#message(MessageType.SERVER_SIDE_EMIT_RESPONSE as never, reply) as never)
     } else this.#owner.onMessage?.(message)
-  }
-
-  async #answerClaim(from: string, requestId: string | undefined, pid: string, offset: string): Promise<void> {
-    const { recovery } = this
-    // If the owner has answered meanwhile, the client may already have a later session on this server.
-    const isAnswered = recovery?.backups.ownerOf(pid) !== undefined && !(await recovery.backups.awaitInheritance(pid))
-    const packet = isAnswered ? null : (recovery?.release(pid, offset) ?? null)
-    this.respond(from, this.#message(MessageType.SERVER_SIDE_EMIT_RESPONSE as never, { requestId, packet }) as never)
   }
 
   #handleResponse(response: ClusterResponse): void {
@@ -354,9 +350,14 @@ export class Participant {
 
   #nodeDown(node: string): void {
     for (const uid of this.peers.onNode(node)) {
+      if (this.peers.get(uid)?.isLive) this.#lost(uid)
       this.#handleMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.namespace }, node)
-      void this.recovery?.backups.lost(uid)
     }
+  }
+
+  #lost(uid: string): void {
+    const peer = this.peers.get(uid)
+    if (peer !== undefined && this.peers.isActive(uid)) this.recovery?.missing.add(peer.node, peer.port)
   }
 
   /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */

@@ -16,6 +16,8 @@ export type ClaimReply = RestoredSession | false | 'connected' | null
 
 interface PeerServer {
   readonly node: string
+  /** The port of its node, or 0. */
+  port: number
   isEmitter: boolean
   /** The ticks since its last message: see {@link PeerServers.watch}. */
   silentTicks: number
@@ -73,17 +75,27 @@ export class PeerServers {
     return [...this.#peers].filter(([, { recovery, isLive }]) => recovery === 'owner' && isLive).map(([uid]) => uid)
   }
 
+  /** Whether a peer has introduced itself, and has not said goodbye. */
+  isActive(uid: string): boolean {
+    const recovery = this.#peers.get(uid)?.recovery
+    return recovery === 'owner' || recovery === 'none'
+  }
+
   /** Returns true if the sender has become a possible successor, or is no longer one. */
-  heardFrom({ uid, type, isEmitter = false, isStandby, heard, retentionMs }: AdapterMessage, node: string): boolean {
+  heardFrom(
+    { uid, type, isEmitter = false, isStandby, heard, retentionMs, port }: AdapterMessage,
+    node: string,
+  ): boolean {
     let peer = this.#peers.get(uid)
     if (peer === undefined) {
-      peer = { node, isEmitter, silentTicks: 0, isLive: true, recovery: 'unknown' }
+      peer = { node, port: 0, isEmitter, silentTicks: 0, isLive: true, recovery: 'unknown' }
       this.#peers.set(uid, peer)
     }
     const wasSuccessor = peer.recovery === 'owner'
     peer.silentTicks = 0
     peer.isLive = true
     peer.isEmitter = isEmitter
+    peer.port = port ?? peer.port
 
     if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
       peer.recovery = 'retired'
@@ -96,18 +108,29 @@ export class PeerServers {
   }
 
   /** Asks all servers for a session. Resolves as soon as its owner replies, so other servers cannot delay it. */
-  claim(pid: string, offset: string): Promise<ClaimReply> {
-    const awaited = new Set(this.successors)
-    if (awaited.size === 0) return Promise.resolve(null)
+  async claim(pid: string, offset: string): Promise<ClaimReply> {
+    return (await this.#ask(this.successors, pid, offset)) ?? null
+  }
 
-    return new Promise((resolve) => {
+  /** Claims a session that nobody has, to find out whether all live peers reply in time. */
+  async reachAll(): Promise<boolean> {
+    const live = this.known.filter((uid) => this.isActive(uid) && this.#peers.get(uid)?.isLive)
+    return (await this.#ask(live, '', '')) === null
+  }
+
+  /** Resolves to undefined if a peer does not reply in time. */
+  async #ask(peers: readonly string[], pid: string, offset: string): Promise<ClaimReply | undefined> {
+    const awaited = new Set(peers)
+    if (awaited.size === 0) return null
+
+    return await new Promise((resolve) => {
       const requestId = `claim ${++this.#lastClaim}`
-      const finish = (result: ClaimReply): void => {
+      const finish = (result: ClaimReply | undefined): void => {
         timer.cancel()
         this.#claims.delete(requestId)
         resolve(result)
       }
-      const timer = systemClock.after(CLAIM_TIMEOUT_MS, () => finish(null))
+      const timer = systemClock.after(CLAIM_TIMEOUT_MS, () => finish(undefined))
       this.#claims.set(requestId, (uid, reply) => {
         awaited.delete(uid)
         if (reply !== null || awaited.size === 0) finish(reply)

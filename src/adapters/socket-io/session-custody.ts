@@ -1,6 +1,5 @@
 import { randomUUID } from 'node:crypto'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
-import { Callbacks } from '../../base/events.ts'
 import { monotonicNow } from '../../base/timers.ts'
 import { catchUp, type RestoredSession, resume, type SuspendedSession } from './missed-events.ts'
 import type { RecoveryLog } from './recovery-log.ts'
@@ -10,7 +9,7 @@ import { formatClock, mergeClocks, parseClock, type VectorClock } from './vector
 const HANDOVER_DELAY_MS = 2_000
 
 /** A session on its way to another server. */
-export type PortableSession = readonly [session: SuspendedSession, ageMs: number]
+type PortableSession = readonly [session: SuspendedSession, ageMs: number]
 
 /** The broadcast with which a closing server passes on its sessions. From then on, it adopts no others. */
 export interface SessionHandover {
@@ -46,7 +45,7 @@ interface HeldSession {
  * The first owner is the client's last server. A closing server cannot wait for replies, and its successor may be
  * closing too. It therefore broadcasts its sessions with a list of successors. Each of these adopts them only after all
  * earlier ones have announced that they closed without doing so. A lost message can lose sessions, but never copy them.
- * `SessionBackups` covers an owner that is killed.
+ * The sessions of an owner that is killed are lost, because no other server can be sure that it has stopped.
  */
 export class SessionCustody {
   readonly #uid: string
@@ -54,8 +53,6 @@ export class SessionCustody {
   readonly #retentionMs: number
   readonly #maxBytes: number
   readonly #held = new Map<string, HeldSession>()
-  /** Called with the private ID of each session that is added or removed. */
-  readonly changes = new Callbacks<[pid: string]>()
   #bytes = 0
   #handovers: ReceivedHandover[] = []
   /** Sessions that were saved before this time may have missed messages that the log knows nothing about. */
@@ -74,7 +71,6 @@ export class SessionCustody {
     this.drop(suspended.session.pid)
     this.#held.set(suspended.session.pid, { suspended, savedAt, bytes })
     this.#bytes += bytes
-    this.changes.call(suspended.session.pid)
 
     const fits = this.#bytes <= this.#maxBytes
     while (this.#bytes > this.#maxBytes) this.drop(this.#held.keys().next().value as string)
@@ -98,14 +94,13 @@ export class SessionCustody {
 
   drop(pid: string): void {
     this.#bytes -= this.#held.get(pid)?.bytes ?? 0
-    if (this.#held.delete(pid)) this.changes.call(pid)
+    this.#held.delete(pid)
   }
 
   /** Copies the sessions that another server could restore, although it lacks this server's local events. */
-  export(pids: readonly string[]): PortableSession[] {
-    return pids.flatMap((pid) => {
-      const held = this.#held.get(pid)
-      if (held === undefined || !this.#isValid(held)) return []
+  #export(): PortableSession[] {
+    return [...this.#held.values()].flatMap((held) => {
+      if (!this.#isValid(held)) return []
       const { session, start, end, required, lastLocal } = held.suspended
       if (catchUp(this.#log, session, mergeClocks(parseClock(start), parseClock(end)), true) === undefined) return []
       return [[{ ...held.suspended, required: Math.max(required, lastLocal) }, monotonicNow() - held.savedAt] as const]
@@ -113,14 +108,14 @@ export class SessionCustody {
   }
 
   /** Becomes the owner of a session that arrived at `receivedAt`. For `unrelated`, see `RecoveryLog.unrelatedTo`. */
-  adopt([suspended, ageMs]: PortableSession, receivedAt: number, unrelated: VectorClock): void {
+  #adopt([suspended, ageMs]: PortableSession, receivedAt: number, unrelated: VectorClock): void {
     const start = formatClock(mergeClocks(parseClock(suspended.start), unrelated))
     this.hold({ ...suspended, start }, receivedAt - ageMs)
   }
 
   /** Gives up all sessions. */
   handOver(successors: readonly string[]): SessionHandover {
-    const sessions = this.export(this.pids)
+    const sessions = this.#export()
     for (const pid of this.pids) this.drop(pid)
 
     const adopted = this.#handovers.filter(({ isAdopted }) => isAdopted).map(({ id }) => id)
@@ -138,7 +133,7 @@ export class SessionCustody {
       if (owner !== this.#uid || each.isAdopted) continue
 
       each.isAdopted = true
-      for (const session of each.sessions) this.adopt(session, each.at, each.unrelated)
+      for (const session of each.sessions) this.#adopt(session, each.at, each.unrelated)
     }
   }
 

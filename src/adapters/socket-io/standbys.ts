@@ -102,7 +102,7 @@ export class Standbys {
     if (recovery === undefined || role === 'retired') return false
     // Until the namespace's servers have replied, an empty list of peers proves nothing.
     if (recovery.log.isStarting) return true
-    if (recovery.hasSessions || !recovery.backups.isEmpty) return true
+    if (recovery.hasSessions) return true
     return !this.#setup.server._nsps.has(namespace) && peers.successors.some((uid) => !peers.get(uid)?.isEmitter)
   }
 

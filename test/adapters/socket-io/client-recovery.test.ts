@@ -19,16 +19,14 @@ function setUp() {
     leave: vi.fn(),
     _onclose: vi.fn(),
   }
-  const [publish, sendBackup] = [vi.fn(), vi.fn()]
+  const publish = vi.fn()
   const recovery = new ClientRecovery({
     uid: SELF,
     retentionMs: 600_000,
     budget: new RecoveryBudget(),
-    peers: { successors: [PEER], known: [], claim: async () => null },
-    heir: () => PEER,
+    peers: { successors: [PEER], known: [], claim: async () => null, reachAll: async () => true },
     forEachSocket: (_: unknown, visit: (socket: object) => void) => visit(socket),
     publish,
-    sendBackup,
   } as never)
   const record = (type: number, data: object, uid = PEER, number = recovery.log.last(uid) + 1) =>
     recovery.record({ uid, number, type, data: { opts: { rooms: [], except: [] }, ...data } } as never) as string
@@ -41,7 +39,7 @@ function setUp() {
   }
   const restore = async (offset: string) => (await recovery.restore('pid', offset))?.missedPackets.map(([name]) => name)
   connect()
-  return { connect, disconnect, emit, offset: emit('first'), publish, record, recovery, restore, sendBackup, socket }
+  return { connect, disconnect, emit, offset: emit('first'), publish, record, recovery, restore, socket }
 }
 
 it('gives a recovering socket the events and room changes that arrive during its middleware', async () => {
@@ -89,16 +87,6 @@ it.each([
   emit('unnumbered', uid, 0)
   disconnect()
   expect(await restore(offset)).toEqual(missed)
-})
-
-it.each(['local event', 'loss', 'handover'])("revokes its heir's copies after a %s", async (cause) => {
-  const { disconnect, emit, recovery, sendBackup } = setUp()
-  disconnect()
-  await setImmediate()
-  if (cause === 'local event') emit('local', SELF, 0)
-  else if (cause === 'loss') recovery.recordLoss({ rooms: [], except: [] })
-  else recovery.retire()
-  expect(sendBackup.mock.calls.map(([, { number }]) => number)).toEqual([1, 0])
 })
 
 it('hands over once when it retires, and again for later sessions, and then adopts none', async () => {

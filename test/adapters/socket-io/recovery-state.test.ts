@@ -1,15 +1,12 @@
 /** @module-tag isolated */
-import { setImmediate } from 'node:timers/promises'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { HANDOVER, MessageType } from '../../../src/adapters/socket-io/messages.ts'
 import { PeerServers } from '../../../src/adapters/socket-io/peer-servers.ts'
 import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
-import { type BackupHost, SessionBackups } from '../../../src/adapters/socket-io/session-backups.ts'
 import { SessionCustody } from '../../../src/adapters/socket-io/session-custody.ts'
 import { SocketHistories } from '../../../src/adapters/socket-io/socket-histories.ts'
 import { systemClock } from '../../../src/base/clock.ts'
 import { estimateBytes } from '../../../src/base/estimate-bytes.ts'
-import { deferred } from '../../../src/base/wait.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { randomRuns, sum } from '../../support/random-runs.ts'
 
@@ -171,26 +168,6 @@ describe('suspended sessions', () => {
     }
     expect([600, 1, 1398, 1].map(stateAfter)).toEqual(['held in transit', 'gone in transit', 'gone in transit', 'gone'])
   })
-
-  it('are not inherited if their owner has removed them, or if an update was lost', async () => {
-    const log = createLog()
-    const custody = new SessionCustody('me', log, RETENTION_MS, 1e6)
-    const host = { heir: () => undefined, sendBackup() {}, isDown: async () => true, onDown() {} }
-    const backups = new SessionBackups(host, custody, log)
-    const update = (owner: string, number: number, added: string, removed = ''): void => {
-      const sessions = [...added].map((pid) => [createSession(pid), 0] as const)
-      backups.receive(owner, owner, { number, removed: [...removed], sessions, clock: '', port: 0 })
-    }
-    update('x', 1, 'a')
-    update('x', 3, 'bc')
-    update('x', 4, 'd')
-    update('x', 5, '', 'b')
-    update('y', 1, 'e')
-    await backups.lost('x')
-    expect([custody.pids, backups.ownerOf('e')]).toEqual([['c', 'd'], 'y'])
-    update('y', 2, '', 'e')
-    expect(backups.isEmpty).toBe(true)
-  })
 })
 
 describe('the owner of a session', () => {
@@ -202,7 +179,7 @@ describe('the owner of a session', () => {
     for (const pid of 'ab') custody.hold(createSession(pid))
     expect([...'aa'].map((pid) => custody.take(pid, OFFSET)?.session.pid)).toEqual(['a', undefined])
     custody.validFrom = 1
-    expect([custody.export(['b']), custody.take('b', OFFSET), custody.pids]).toEqual([[], undefined, []])
+    expect([custody.take('b', OFFSET), custody.pids]).toEqual([undefined, []])
   })
 
   it('gives up all sessions in a handover, and passes on those that need none of its local events', () => {
@@ -235,87 +212,10 @@ describe('the owner of a session', () => {
     log.append(EVENT)
     const sessions = [[createSession('a'), 0] as const]
     custody.receive('owner', { id: '1', sessions, clock: '', successors: ['me'], adopted: [] })
-    expect(custody.export(['a'])).toHaveLength(1)
+    expect(custody.handOver([]).sessions).toHaveLength(1)
     custody.drop('a')
     custody.receive('other', { id: '2', sessions: [], clock: '', successors: [], adopted: [] })
     expect(custody.handOver([])).toMatchObject({ sessions: [], adopted: ['1'] })
-  })
-})
-
-describe('session backups', () => {
-  function setUp() {
-    const log = createLog()
-    const custody = new SessionCustody('me', log, RETENTION_MS, 1e6)
-    const sent: string[] = []
-    const host = { heir: vi.fn((): string | undefined => 'x'), isDown: vi.fn(async () => false), onDown: vi.fn() }
-    const sendBackup: BackupHost['sendBackup'] = (heir, { number, removed, sessions }) =>
-      sent.push(`${heir} ${number} -${removed} +${sessions.map(([{ session }]) => session.pid)}`)
-    const backups = new SessionBackups({ ...host, sendBackup }, custody, log)
-    const receive = (number: number, added: string, removed = ''): void => {
-      const sessions = [...added].map((pid) => [createSession(pid), 0] as const)
-      backups.receive('owner', 'node', { number, removed: [...removed], sessions, clock: '', port: 0 })
-    }
-    return { backups, custody, host, receive, sent }
-  }
-
-  async function finishProbes<T>(result: Promise<T>): Promise<T> {
-    for (let i = 0; i < 5; i++) {
-      await setImmediate()
-      clock.advance(100)
-    }
-    return result
-  }
-
-  it('send each batch of changes to the heir, and move to a new heir after revoking the old copies', async () => {
-    const { backups, custody, host, sent } = setUp()
-    for (const pid of 'ab') custody.hold(createSession(pid))
-    await setImmediate()
-    custody.drop('a')
-    await setImmediate()
-    backups.update()
-    for (const heir of ['y', undefined, 'z']) {
-      host.heir.mockReturnValue(heir)
-      backups.update()
-    }
-    expect(sent).toEqual(['x 1 -a,b +a,b', 'x 2 -a +', 'x 0 - +', 'y 1 -b +b', 'y 0 - +', 'z 1 -b +b'])
-  })
-
-  it('are discarded if their lost owner may still be running', async () => {
-    const { backups, custody, receive } = setUp()
-    receive(1, 'a')
-    await finishProbes(backups.lost('owner'))
-    expect([custody.pids, backups.isEmpty]).toEqual([[], true])
-  })
-
-  it('are inherited once if their owner closes its port shortly after its connection', async () => {
-    const { backups, custody, host, receive } = setUp()
-    receive(1, 'a')
-    host.isDown.mockResolvedValue(true).mockResolvedValueOnce(false)
-    const [, isInherited] = await finishProbes(Promise.all([backups.lost('owner'), backups.awaitInheritance('a')]))
-    expect([isInherited, custody.pids, host.onDown.mock.calls]).toEqual([true, ['a'], [['node']]])
-  })
-
-  it('are neither inherited nor discarded by a probe that began before they were replaced', async () => {
-    const { backups, custody, host, receive } = setUp()
-    const probe = deferred<boolean>()
-    host.isDown.mockReturnValueOnce(probe.promise)
-    receive(1, 'a')
-    const lost = backups.lost('owner')
-    receive(1, 'b')
-    probe.resolve(true)
-    await finishProbes(lost)
-    expect([custody.pids, backups.ownerOf('b')]).toEqual([[], 'owner'])
-  })
-
-  it('do not provide a claimed session that a running owner holds, or that its owner has given up', async () => {
-    const { backups, host, receive } = setUp()
-    receive(1, 'ab')
-    expect(await finishProbes(backups.awaitInheritance('a'))).toBe(false)
-    const isInherited = backups.awaitInheritance('a')
-    receive(2, '', 'a')
-    host.isDown.mockResolvedValue(true)
-    await backups.lost('owner')
-    expect(await finishProbes(isInherited)).toBe(false)
   })
 })
 

@@ -1,5 +1,7 @@
 /** @module-tag slow */
+import { once } from 'node:events'
 import { createServer } from 'node:http'
+import { setImmediate } from 'node:timers/promises'
 import { Server } from 'socket.io'
 import { describe, expect, it } from 'vitest'
 import { createAdapter } from '../../../src/adapters/socket.io.ts'
@@ -114,31 +116,47 @@ describe('a saved session', () => {
     expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('User'), expect.stringContaining('URL')])
   })
 
-  it.each(['killed', 'gracefully'] as const)('survives a crash of its next owner (first stop: %s)', async (how) => {
+  it.each(['a', 'c'] as const)('is lost if server %s is killed, but later sessions are not', async (name) => {
     await using scene = await begin()
     await scene.disconnect()
-    await scene.a.stop(how)
+    await scene[name].stop('killed')
     await scene.network.settle()
-    await scene.b.stop('killed')
-    scene.c.io.emit('missed')
-    expect([await scene.connect(scene.c), scene.client.received]).toEqual([true, ['hello', 'missed']])
-  })
-
-  it.each(['was restored', 'missed a local event'])('does not survive a crash if it %s', async (what) => {
-    await using scene = await begin()
-    await scene.disconnect()
-    if (what === 'was restored') await scene.connect(scene.a)
-    else scene.a.io.local.emit('lost')
-    await scene.a.stop('killed')
     expect(await scene.connect(scene.b)).toBe(false)
+
+    scene.client.socket.emit('hello')
+    await scene.disconnect()
+    expect(await scene.connect(scene.b)).toBe(true)
   })
 
-  it('is not taken over from a server that is only unreachable', async () => {
+  it('is restored at most once if two servers each believe that the other has exited', async () => {
     await using scene = await begin()
     await scene.disconnect()
+    const { auth } = scene.client
+    const twin = Object.assign(new SimulatedClient(), { auth: { ...auth } })
+    scene.b.isDetached = async () => true
     scene.b.emit('nodedown', scene.a.name)
+    await setImmediate()
+    expect([await scene.connect(scene.a), await scene.connect(scene.b, twin)]).toEqual([true, false])
+  })
+
+  it('waits for the events of a server that is slow to reach', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    scene.c.io.emit('missed')
+    scene.client.connect(scene.a)
+    for (let turn = 0; turn < 20; turn++) await setImmediate()
+    expect(scene.client.state).toBe('connecting')
     await scene.network.settle()
-    expect([await scene.connect(scene.a), await scene.connect(scene.b)]).toEqual([true, false])
+    expect([scene.client.recovered, scene.client.received]).toEqual([true, ['hello', 'missed']])
+  })
+
+  it('is not restored if a worker does not reply in time', async () => {
+    await using scene = await begin()
+    const worker = scene.network.emitter()
+    await scene.network.settle()
+    worker.directBroadcast = () => {}
+    await scene.disconnect()
+    expect(await scene.connect(scene.a)).toBe(false)
   })
 
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
@@ -237,28 +255,34 @@ it('a log remembers a silent worker for as long as it is connected', () => {
   expect(log.gaps).toBe(0)
 })
 
-it.each(['crash', 'partition'])(
-  'in a test cluster, an heir restores a session only after a crash: %s',
-  async (fault) => {
-    await using cluster = await startCluster(2, { logger: silentLogger })
-    const [owner, heir] = cluster.nodes.map(
-      (node) => new Server(createServer(), { adapter: createAdapter(node), connectionStateRecovery: {} }),
-    ) as [Server, Server]
-    const client = new SimulatedClient()
-    const connect = async (io: Server): Promise<void> => {
-      await io.sockets.adapter.serverCount()
-      client.connect({ io })
-      await expect.poll(() => client.state, { timeout: 20_000 }).toBe('connected')
-    }
-    await connect(owner)
-    client.socket.emit('hello')
-    client.socket.conn.close()
-    await heir.fetchSockets()
+it.each([
+  ['leaves', true],
+  ['is cut off', false],
+  ['was cut off before the client connected', false],
+])('in a test cluster where a worker %s, recovered is %s', async (fault, expected) => {
+  await using cluster = await startCluster(2, { logger: silentLogger })
+  const [here, there] = cluster.nodes
+  const io = new Server(createServer(), { adapter: createAdapter(here), connectionStateRecovery: {} })
+  const worker = new Server({ adapter: createAdapter(there) })
+  await worker.sockets.adapter.serverCount()
+  const client = new SimulatedClient()
+  const connect = async (): Promise<void> => {
+    await io.sockets.adapter.serverCount()
+    client.connect({ io })
+    await expect.poll(() => client.state, { timeout: 20_000 }).toBe('connected')
+  }
+  const lose = async (): Promise<void> => {
+    const down = once(here.pubsub('socket.io'), 'nodedown')
+    await (fault === 'leaves' ? there.leave() : cluster.partition([here]))
+    await down
+  }
 
-    if (fault === 'crash') await cluster.stop(cluster.nodes[0])
-    else cluster.partition([cluster.nodes[0]])
-    await connect(heir)
-    expect(client.recovered).toBe(fault === 'crash')
-    await Promise.all([owner.close(), heir.close()])
-  },
-)
+  if (fault.startsWith('was')) await lose()
+  await connect()
+  client.socket.emit('hello')
+  client.socket.conn.close()
+  if (!fault.startsWith('was')) await lose()
+  await connect()
+  expect(client.recovered).toBe(expected)
+  await Promise.all([io.close(), worker.sockets.adapter.close()])
+})

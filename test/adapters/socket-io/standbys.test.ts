@@ -35,7 +35,7 @@ function fakeParticipant(...successors: string[]) {
       get: (node: string) => ({ node, isEmitter: node === 'emitter' }),
       onNode: (node: string) => successors.filter((uid) => uid === node),
     },
-    recovery: { hasSessions: false, log: { isStarting: false }, backups: { isEmpty: true }, recordLoss: vi.fn() },
+    recovery: { hasSessions: false, log: { isStarting: false }, recordLoss: vi.fn() },
     sendTo: vi.fn(),
     publish: vi.fn(),
     retire: vi.fn(),
@@ -100,7 +100,6 @@ describe('a standby', () => {
   it.each([
     ['is starting', { log: { isStarting: true } }, [], true],
     ['has sessions', { hasSessions: true }, [], true],
-    ['has backups', { backups: { isEmpty: false } }, [], true],
     ['covers a server', {}, ['server'], true],
     ['knows only other standbys', {}, ['emitter'], false],
   ])('keeps running only while it is needed: it %s', (_, recovery, successors, isNeeded) => {
