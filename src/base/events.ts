@@ -1,7 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import { withoutContext } from './async-context.ts'
 import { findSimilar, warnOnce } from './options.ts'
-import { AsyncQueue } from './queue.ts'
+import { AsyncQueue, type QueueOptions } from './queue.ts'
 import { nextTick } from './timers.ts'
 
 type EventMap<Events> = Record<keyof Events, unknown[]>
@@ -76,9 +76,9 @@ export class EventHub<Events extends EventMap<Events>, Event extends { readonly 
     this.#emitter = emitter
   }
 
-  /** Returns all events from now on as an async iterator. It buffers up to 1,000 events for a slow reader. */
-  events(signal?: AbortSignal): AsyncQueue<Event> {
-    const stream = new AsyncQueue<Event>({ signal, onClose: () => void this.#streams.delete(stream) })
+  /** Returns all events from now on as an async iterator. See {@link AsyncQueue} for slow readers. */
+  events(signal?: AbortSignal, limits?: QueueOptions['limits']): AsyncQueue<Event> {
+    const stream = new AsyncQueue<Event>({ signal, limits, onClose: () => void this.#streams.delete(stream) })
     if (this.#closed) stream.close()
     else if (!stream.closed) this.#streams.add(stream)
     return stream

@@ -35,8 +35,8 @@ const defaults = {
    */
   mailboxMessages: 1_000_000,
   /**
-   * The maximum size of a mailbox, measured in bytes on the wire. It also bounds the buffer of a pub/sub iterator and
-   * the pending output of remote functions. Default 256 MiB.
+   * The maximum size of a mailbox, measured in bytes on the wire. It also bounds the buffers of all of the node's
+   * iterators together, and the pending output of remote functions. Default 256 MiB.
    */
   mailboxBytes: 256 * MiB,
   /** The maximum number of links and monitors between one peer's processes and local processes. Default 1 million. */

@@ -76,7 +76,7 @@ export async function sub(target: string, name: string, topic: string, options: 
       pubsub.on('nodedown', (node) => process.stderr.write(`- ${node}\n`))
       for (const node of pubsub.nodes()) process.stderr.write(`+ ${node}\n`)
 
-      const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal, capacity: 100_000 })
+      const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal })
       let received = 0
       for await (const delivery of messages.deliveries()) {
         const message = valueLine(delivery.message, options)
@@ -88,10 +88,6 @@ export async function sub(target: string, name: string, topic: string, options: 
         )
 
         if (++received === count) break
-      }
-
-      if (messages.dropped > 0) {
-        process.stderr.write(`${messages.dropped} messages were dropped because the output is too slow\n`)
       }
 
       if (interrupt.signal.reason === TIMEOUT_REASON && options.count !== undefined && received < count) {

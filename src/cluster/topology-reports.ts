@@ -3,6 +3,7 @@ import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage, hasCode, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
+import type { Limits } from '../base/limits.ts'
 import { LogThrottle } from '../base/log-throttle.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
@@ -61,8 +62,8 @@ export class TopologyReports {
     this.#logger = topologyLogger({ logger, topology })
   }
 
-  events(signal?: AbortSignal): AsyncQueue<TopologyEvent> {
-    return this.#hub.events(signal)
+  events(signal: AbortSignal | undefined, limits: Limits): AsyncQueue<TopologyEvent> {
+    return this.#hub.events(signal, limits)
   }
 
   found(node: FoundNode): void {

@@ -107,26 +107,26 @@ function isJsonStruct(value: object): boolean {
  * Checks that a BEAM node can convert this term to JSON, because the channel or presence that tried would crash.
  * Unlike `payloadTerm`, it does not convert anything.
  *
- * @param allowsStructs whether the caller finds out itself which structs have an encoder
+ * @param allowsDates whether a `Date` is sent as a `DateTime`
  * @throws EncodeError with the path to the value
  */
-export function checkJson(value: Term, path: string, allowsStructs = false, depth = 0): void {
+export function checkJson(value: Term, path: string, allowsDates = false, depth = 0): void {
   if (depth > MAX_DEPTH) throw tooDeepError()
-  if (allowsStructs && types.isDate(value)) return
+  if (allowsDates && types.isDate(value)) return
   if (typeof value !== 'object' || value === null || isAtom(value) || value instanceof Float) return
   // A struct made from an object would lose its atom keys with `keys: 'strings'`.
   if (depth > 0 && value instanceof Map && isJsonStruct(value)) return
 
   if (isList(value)) {
-    for (const [i, item] of value.entries()) checkJson(item, `${path}[${i}]`, allowsStructs, depth + 1)
+    for (const [i, item] of value.entries()) checkJson(item, `${path}[${i}]`, allowsDates, depth + 1)
   } else if (isMapLike(value)) {
     const entries = value instanceof Map ? (value as ReadonlyMap<Term, Term>) : Object.entries(value)
     for (const [key, item] of entries) {
       const name = jsonKey(key, path)
       // Only the receiving node knows whether it can convert a struct to JSON.
-      if (name === STRUCT && !allowsStructs)
+      if (name === STRUCT)
         throw new EncodeError('Phoenix may have no JSON encoder for this struct: use a string or a plain object', path)
-      checkJson(item, `${path}.${name}`, allowsStructs, depth + 1)
+      checkJson(item, `${path}.${name}`, allowsDates, depth + 1)
     }
   } else throw notJsonError(path)
 }

@@ -14,7 +14,7 @@ export type DropCause =
   | 'link-full'
   /** A node has used up its atom quota: `limits.peerAtoms`, `limits.keyAtoms`. */
   | 'atom-limit'
-  /** The buffer of a subscription was full. */
+  /** The buffer of a subscription was full. An iterator that throws because of that counts once. */
   | 'slow-subscriber'
   /** The subscribed process has terminated, for example because its mailbox was full. */
   | 'no-process'
@@ -28,7 +28,7 @@ export type DropCause =
   | 'disconnected'
   /** The engine's server denied permission. */
   | 'refused'
-  /** The message is larger than the engine's server accepts. */
+  /** The message is larger than the engine's server accepts, or other nodes' retained values exceed the default limits. */
   | 'too-large'
 
 /** Details of a loss, for events and logs. */
@@ -91,8 +91,8 @@ export interface Incoming {
 export interface ResolvedPubSubOptions {
   readonly engine: EngineFactory
   readonly publishOnly: boolean
-  readonly capacity: number
-  readonly overflow: Overflow
+  readonly capacity?: number | undefined
+  readonly overflow?: Overflow | undefined
   /** Undefined if this node does not retain values. */
   readonly retain: Defined<RetainOptions> | undefined
   readonly dispatchers: ReadonlyMap<string, Dispatcher>

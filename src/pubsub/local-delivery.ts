@@ -1,19 +1,19 @@
 import { withoutContext } from '../base/async-context.ts'
 import type { Limits } from '../base/limits.ts'
+import { getOrAdd } from '../base/maps.ts'
 import { withoutUndefined } from '../base/options.ts'
 import { PrefixIndex } from '../base/prefix-index.ts'
 import { onRejection } from '../base/promise-like.ts'
 import { setImmediate } from '../base/timers.ts'
-import { type Atom, DecodeError, type DecodeOptions } from '../erlang/term/index.ts'
+import { type Atom, DecodeError, type DecodeOptions, type Term } from '../erlang/term/index.ts'
 import { fromIncomingTerm } from '../erlang/term/json-values.ts'
 import {
-  bufferedBytes,
   type DecodeAs,
-  type Delivery,
   type Dispatcher,
   PHOENIX_CHANNEL,
   PHOENIX_PUBSUB,
   type Recipient,
+  type SharedMessage,
   tryDecode,
 } from './delivery.ts'
 import { literalPrefix, matcher } from './pattern.ts'
@@ -25,18 +25,15 @@ export type ExcludeFilter = (subscription: Subscription) => boolean
 
 /** A message for the subscribers on this node. This is a class because one is allocated per message. */
 export class Dispatch {
-  readonly delivery: Delivery
-  /** Size on the wire; 0 for a local message. */
-  readonly bytes: number
-  /** Undefined for a local message, which all subscribers get unchanged. */
+  readonly message: SharedMessage
+  /** Undefined for a local message, to which decode options do not apply. */
   readonly as: DecodeAs | undefined
   readonly except: ExcludeFilter | undefined
   /** Undefined for the default dispatcher. */
   readonly dispatcher: Dispatcher | undefined
 
-  constructor(delivery: Delivery, bytes = 0, as?: DecodeAs, except?: ExcludeFilter, dispatcher?: Dispatcher) {
-    this.delivery = delivery
-    this.bytes = bytes
+  constructor(message: SharedMessage, as?: DecodeAs, except?: ExcludeFilter, dispatcher?: Dispatcher) {
+    this.message = message
     this.as = as
     this.except = except
     this.dispatcher = dispatcher
@@ -78,20 +75,14 @@ export class LocalDelivery {
     this.#reports = reports
   }
 
-  /** `bytes` and `as` are set only for a message from another node; see {@link Dispatch}. */
-  deliver(
-    delivery: Delivery,
-    module: Atom | undefined,
-    except: ExcludeFilter | undefined,
-    bytes?: number,
-    as?: DecodeAs,
-  ): void {
+  /** `as` is set only for a message from another node; see {@link Dispatch}. */
+  deliver(message: SharedMessage, module: Atom | undefined, except: ExcludeFilter | undefined, as?: DecodeAs): void {
     if (this.#subscribers.size === 0) return
     const dispatcher = isDefault(module) ? undefined : this.#dispatchers.get((module as Atom).name)
     if (dispatcher !== undefined || isDefault(module)) {
-      return this.dispatch(new Dispatch(delivery, bytes, as, except, dispatcher))
+      return this.dispatch(new Dispatch(message, as, except, dispatcher))
     }
-    const { topic, node } = delivery
+    const { topic, node } = message
     const error = new Error(`this node has no dispatcher ${module?.name}: add it to the dispatchers option`)
     this.#reports.lost('unknown-dispatcher', 1, withoutUndefined({ topic, error, node }))
   }
@@ -121,7 +112,7 @@ export class LocalDelivery {
         this.#busy = false
         return
       }
-      this.#queuedBytes -= next.bytes
+      this.#queuedBytes -= next.message.bytes
       this.delivered += withoutContext(() => this.#subscribers.dispatch(next))
     }
     // `#busy` stays true, so new messages are queued behind the remaining ones.
@@ -140,19 +131,16 @@ export class LocalDelivery {
     }
   }
 
-  #enqueue(dispatch: Dispatch): void {
-    const { delivery, as, except, dispatcher } = dispatch
-    const bytes = bufferedBytes(delivery, dispatch.bytes)
+  #enqueue({ message, as, except, dispatcher }: Dispatch): void {
     const { mailboxMessages, mailboxBytes } = this.#limits
     const { length } = this.#queue
-    if (length >= mailboxMessages || (length > 0 && this.#queuedBytes + bytes > mailboxBytes)) {
-      return this.#reports.lost('slow-subscriber', 1, { topic: delivery.topic })
+    if (length >= mailboxMessages || (length > 0 && this.#queuedBytes + message.bytes > mailboxBytes)) {
+      for (const subscription of this.#subscribers.matching(message.topic, except)) subscription.fellBehind()
+      return
     }
-    this.#queuedBytes += bytes
+    this.#queuedBytes += message.bytes
     // A remote message can be decoded again only while its frame is being handled, so decode it now.
-    this.#queue.push(
-      new Dispatch(delivery, bytes, as && this.#subscribers.decodeAhead(delivery, as), except, dispatcher),
-    )
+    this.#queue.push(new Dispatch(message, as && this.#subscribers.decodeAhead(message, as), except, dispatcher))
   }
 }
 
@@ -239,13 +227,26 @@ export class Subscribers {
   }
 
   /** Eagerly decodes a message in every form that its current subscribers need, so it can be dispatched later. */
-  decodeAhead(delivery: Delivery, as: DecodeAs): DecodeAs {
-    const decodings = new Decodings(delivery, as)
-    decodings.for(this.#dispatcherTerms)
-    if (this.#customDecodeCount > 0) {
-      for (const group of this.#matchingGroups(delivery.topic)) for (const { terms } of group) decodings.for(terms)
+  decodeAhead({ topic }: SharedMessage, as: DecodeAs): DecodeAs {
+    const needed = this.#customDecodeCount === 0 ? [] : this.matching(topic, undefined).map(({ terms }) => terms)
+    const decoded = new Map<string, Term | DecodeError>()
+    for (const terms of [this.#dispatcherTerms, ...needed]) {
+      if (terms !== undefined) getOrAdd(decoded, cacheKey(terms), () => tryDecode(terms, as))
     }
-    return decodings.cached
+
+    return (terms) => {
+      const key = cacheKey(terms)
+      const message = decoded.has(key)
+        ? decoded.get(key)
+        : new DecodeError('the message is older than the subscription')
+      if (message instanceof DecodeError) throw message
+      return message
+    }
+  }
+
+  /** The subscriptions that get the messages of a topic, including pattern subscriptions. */
+  matching(topic: string, except: ExcludeFilter | undefined): Subscription[] {
+    return this.#matchingGroups(topic).flatMap((group) => [...group].filter((it) => except?.(it) !== true))
   }
 
   /** The number of subscriptions to a topic, excluding pattern subscriptions. */
@@ -256,6 +257,12 @@ export class Subscribers {
   /** Whether a topic has subscriptions, including pattern subscriptions. */
   has(topic: string): boolean {
     return this.#topics.has(topic) || this.#matchingPatterns(topic).length > 0
+  }
+
+  /** Like {@link Subscribers.has}, but false if the topic's only subscription is excluded, as a sender's own often is. */
+  reaches(topic: string, except: ExcludeFilter | undefined): boolean {
+    if (except === undefined || this.count(topic) > 1) return this.has(topic)
+    return this.matching(topic, except).length > 0
   }
 
   *counts(): Generator<TopicCount, void, undefined> {
@@ -274,24 +281,28 @@ export class Subscribers {
   }
 
   /** Delivers a message to its topic's subscriptions, then to matching patterns. Returns the number of recipients. */
-  dispatch({ delivery, bytes, as, except, dispatcher }: Dispatch): number {
-    // The usual case: every subscription gets the same object.
-    const isShared = dispatcher === undefined && (this.#customDecodeCount === 0 || as === undefined)
-    if (isShared && this.#patterns.size === 0) {
-      return this.#topics.get(delivery.topic)?.dispatch(delivery, bytes, except) ?? 0
+  dispatch({ message, as, except, dispatcher }: Dispatch): number {
+    if (dispatcher === undefined && (this.#customDecodeCount === 0 || as === undefined)) {
+      if (this.#patterns.size > 0) {
+        const groups = this.#matchingGroups(message.topic)
+        message.hasOneReader = groups.length === 1 && groups[0]?.size === 1
+        return groups.reduce((reached, group) => reached + group.dispatch(message, except), 0)
+      }
+      const group = this.#topics.get(message.topic)
+      message.hasOneReader = group?.size === 1
+      return group?.dispatch(message, except) ?? 0
     }
 
-    const groups = this.#matchingGroups(delivery.topic)
-    if (isShared) return groups.reduce((reached, group) => reached + group.dispatch(delivery, bytes, except), 0)
-    const chosen = groups.flatMap((group) => [...group]).filter((subscription) => except?.(subscription) !== true)
+    const chosen = this.matching(message.topic, except)
     if (chosen.length === 0) return 0
 
-    const decodings = new Decodings(delivery, as)
+    const decodings = new Decodings(message, as)
     const usual = dispatcher === undefined ? undefined : decodings.for(this.#dispatcherTerms)
     if (dispatcher !== undefined && usual !== undefined && !(usual instanceof DecodeError)) {
+      usual.hasOneReader = true
       dispatcher(
-        chosen.map((subscription) => recipient(subscription, usual, bytes)),
-        usual,
+        chosen.map((subscription) => recipient(subscription, usual)),
+        usual.open(),
       )
       return chosen.length
     }
@@ -299,7 +310,10 @@ export class Subscribers {
     // Decode for all subscribers before calling any of them, because a subscriber may cause the buffer to be reused.
     const own = chosen.map(({ terms }) => usual ?? decodings.for(terms))
     for (const [i, subscription] of chosen.entries()) {
-      if (!subscription.closed) deliver(subscription, own[i] as Delivery | DecodeError, delivery, bytes)
+      const decoded = own[i] as SharedMessage | DecodeError
+      if (subscription.closed) continue
+      if (decoded instanceof DecodeError) subscription.reject('undecodable', message, decoded)
+      else subscription.take(Object.assign(decoded, { hasOneReader: chosen.length === 1 }))
     }
     return chosen.length
   }
@@ -326,55 +340,34 @@ export class Subscribers {
   }
 }
 
-function recipient(subscription: Subscription, delivery: Delivery, bytes: number): Recipient {
+function recipient(subscription: Subscription, original: SharedMessage): Recipient {
   return {
     metadata: subscription.metadata,
     deliver: (message) => {
-      if (!subscription.closed) subscription.take({ ...delivery, message }, bytes)
+      if (!subscription.closed) subscription.take(original.with(message).detach())
     },
   }
 }
 
-/** Delivers a message to one subscription, or drops it there if the subscription's options could not decode it. */
-function deliver(
-  subscription: Subscription,
-  own: Delivery | DecodeError,
-  { topic, node }: Delivery,
-  bytes: number,
-): void {
-  if (!(own instanceof DecodeError)) return subscription.take(own, bytes)
-  subscription.drop('undecodable', withoutUndefined({ topic, error: own, node }))
-}
-
-/** One message, decoded once for each set of decode options. Subscriptions with the same options share the object. */
+/** One message, decoded once for each set of decode options. */
 class Decodings {
-  readonly #default: Delivery
+  readonly #default: SharedMessage
   readonly #as: DecodeAs | undefined
-  readonly #byOptions = new Map<string, Delivery | DecodeError>()
+  readonly #byOptions = new Map<string, SharedMessage | DecodeError>()
 
-  constructor(usual: Delivery, as: DecodeAs | undefined) {
+  constructor(usual: SharedMessage, as: DecodeAs | undefined) {
     this.#default = usual
     this.#as = as
   }
 
   /** Returns the error if these options cannot represent the message. */
-  for(terms: DecodeOptions | undefined): Delivery | DecodeError {
-    if (terms === undefined || this.#as === undefined) return this.#default
-    const key = cacheKey(terms)
-    let other = this.#byOptions.get(key)
-    if (other === undefined) {
-      const message = tryDecode(terms, this.#as)
-      other = message instanceof DecodeError ? message : { ...this.#default, message: fromIncomingTerm(message, terms) }
-      this.#byOptions.set(key, other)
-    }
-    return other
-  }
-
-  /** Returns a result cached by {@link Decodings.for}, or the engine's decoding if `terms` is not in the cache. */
-  readonly cached: DecodeAs = (terms) => {
-    const other = this.#byOptions.get(cacheKey(terms)) ?? this.#default
-    if (other instanceof DecodeError) throw other
-    return other.message
+  for(terms: DecodeOptions | undefined): SharedMessage | DecodeError {
+    const as = this.#as
+    if (terms === undefined || as === undefined) return this.#default
+    return getOrAdd(this.#byOptions, cacheKey(terms), () => {
+      const message = tryDecode(terms, as)
+      return message instanceof DecodeError ? message : this.#default.with(fromIncomingTerm(message, terms))
+    })
   }
 }
 
@@ -414,7 +407,7 @@ class SubscriberGroup {
   }
 
   /** Delivers a message, skipping subscriptions added or closed during delivery. Returns the number of recipients. */
-  dispatch(delivery: Delivery, bytes: number, except: ExcludeFilter | undefined): number {
+  dispatch(message: SharedMessage, except: ExcludeFilter | undefined): number {
     const slots = this.#slots
     const end = slots.length
     let reached = 0
@@ -423,7 +416,7 @@ class SubscriberGroup {
     for (let i = 0; i < end; i++) {
       const subscription = slots[i]
       if (subscription === undefined || except?.(subscription) === true) continue
-      subscription.take(delivery, bytes)
+      subscription.take(message)
       reached++
     }
 

@@ -16,12 +16,9 @@ export interface PubSubOptions extends TermOptions {
   readonly engine?: EngineFactory | undefined
   /** Only broadcast: other nodes send no messages here, and `subscribe` throws `ERR_UNSUPPORTED`. Default false. */
   readonly publishOnly?: boolean | undefined
-  /** The number of messages that a message stream buffers for a slow reader. Default 1024. */
+  /** The default for the subscriptions' {@link StreamOptions.capacity}. */
   readonly capacity?: number | undefined
-  /**
-   * The policy when that buffer is full: drop the new message (`'drop-newest'`, default), drop the oldest message
-   * (`'drop-oldest'`), or close the subscription (`'close'`).
-   */
+  /** The default for the subscriptions' {@link StreamOptions.overflow}. */
   readonly overflow?: Overflow | undefined
   /** Limits of the retained values kept on this node; `false` keeps none. */
   readonly retain?: RetainOptions | false | undefined
@@ -41,8 +38,8 @@ const checkRetain = nested('false or { topics, bytes }', RETAIN_RULES)
 const RULES = {
   engine: [engine<EngineFactory>],
   publishOnly: [boolean, false],
-  capacity: [checkCapacity, 1024],
-  overflow: [checkOverflow, 'drop-newest'],
+  capacity: [checkCapacity],
+  overflow: [checkOverflow],
   retain: [
     (value: unknown, option: string) => (value === false ? undefined : checkRetain(value, option)),
     checkRetain({}, ''),
@@ -128,10 +125,14 @@ export interface SubscribeOptions extends DecodeOptions {
 /** Options for a subscription that is read with `for await`. */
 export interface StreamOptions extends SubscribeOptions {
   /**
-   * Messages buffered for a slow reader. Default: the pub/sub's. `limits.mailboxBytes` also limits their total size.
+   * The most messages that are buffered for a slow reader. Default: 1,024 with `overflow`, and otherwise as many as fit
+   * into `limits.mailboxBytes`, which the node's iterators share.
    */
   readonly capacity?: number | undefined
-  /** The policy when the buffer is full. Default: the pub/sub's. */
+  /**
+   * Accepts the loss of messages when the buffer is full: drop the new message, drop the oldest one, or end the loop
+   * without an error. By default, the loop throws `ERR_LIMIT` after the buffered messages.
+   */
   readonly overflow?: Overflow | undefined
 }
 

@@ -4,13 +4,13 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { CONDITION_DELAY_MS, type Conditions, FAILURE_BURST_GAP_MS } from '../base/conditions.ts'
 import { errorOrigin } from '../base/error-origin.ts'
 import { EventHub } from '../base/events.ts'
+import type { Limits } from '../base/limits.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
 import type { DropCause, DropDetail } from './engine.ts'
-import type { RetainOptions } from './retained.ts'
 import { SubscriberFailures } from './subscriber-failures.ts'
 import type { Subscription } from './subscription.ts'
 
@@ -46,7 +46,6 @@ export class PubSubReports {
   /** Set while the engine is not connected. */
   #outageTimer: Timer | undefined
   #hasLeft = false
-  #hasWarnedAboutEviction = false
 
   constructor(
     of: { readonly name: string; readonly self: string; readonly conditions: Conditions },
@@ -72,8 +71,8 @@ export class PubSubReports {
     return this.#lastDroppedTopics.get(cause)
   }
 
-  events(signal?: AbortSignal): AsyncQueue<PubSubEvent> {
-    return this.#hub.events(signal)
+  events(signal: AbortSignal | undefined, limits: Limits): AsyncQueue<PubSubEvent> {
+    return this.#hub.events(signal, limits)
   }
 
   lost(cause: DropCause, count: number, detail: DropDetail = {}): void {
@@ -120,17 +119,6 @@ export class PubSubReports {
 
   dispatcherFailed({ topic }: Delivery, error: unknown): void {
     this.#logFailure(topic, error, 'a dispatcher')
-  }
-
-  /** Warns once that a default limit has cost a topic its retained value. */
-  retainedValueEvicted(topic: string, limit: keyof RetainOptions, max: number): void {
-    if (this.#hasWarnedAboutEviction) return
-    this.#hasWarnedAboutEviction = true
-    this.#logger.warn(
-      { topic, limit: `retain.${limit}` },
-      `the retained value of ${formatTopic(topic)} was evicted by the default limit of ${max} ${limit}, so it cannot ` +
-        `be replayed. Set the retain.${limit} option on every node to keep more, or to evict without this warning`,
-    )
   }
 
   leaving(): void {

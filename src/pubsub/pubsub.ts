@@ -12,6 +12,7 @@ import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { typesOf } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
+import { SharedMessage } from './delivery.ts'
 import type {
   DropCause,
   Engine,
@@ -48,8 +49,7 @@ import { Topic } from './topic.ts'
 /**
  * Topics that the nodes of a cluster share. Created by `node.pubsub`.
  *
- * A message arrives at most once, and messages from one node arrive in order. Subscribers on the node that broadcasts
- * get the message object itself, not a copy: treat messages as immutable.
+ * A message arrives at most once, and messages from one node arrive in order. Each subscriber gets its own copy.
  *
  * ```ts
  * const pubsub = node.pubsub('MyApp.PubSub')
@@ -121,9 +121,9 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 
     const { retain } = options
     if (retain !== undefined) {
-      this.#retained = new RetainedValues(retain, undefined, (topic, limit) => {
-        if (chosenLimits[limit] === undefined) this.#reports.retainedValueEvicted(topic, limit, retain[limit])
-      })
+      this.#retained = new RetainedValues(retain, undefined, chosenLimits, (topic) =>
+        this.#reports.lost('too-large', 1, { topic }),
+      )
       this.#replay = new Replay(this.#retained, tolerantTerms(options.terms))
     }
 
@@ -274,7 +274,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * is counted as lost.
    *
    * @throws EncodeError with the path to a value that Erlang cannot represent, before any subscriber gets the message;
-   *   OptionError if the topic is invalid; TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`
+   *   OptionError if the topic is invalid; TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`, and `ERR_LIMIT` if a value
+   *   with `retain` exceeds a default limit
    */
   broadcast(topic: string, message: Sendable, options?: BroadcastOptions): boolean {
     return this.#broadcast(this.#outgoing(topic, message, options), undefined)
@@ -285,7 +286,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#broadcast(this.#outgoing(topic, message, options), exceptFor(from))
   }
 
-  /** Delivers a message to the subscribers on this node only. The message is not encoded. */
+  /** Delivers a message to the subscribers on this node only. */
   localBroadcast(topic: string, message: Sendable, options?: BroadcastOptions): void {
     this.#deliverLocally(this.#outgoing(topic, message, options, false), undefined)
   }
@@ -373,13 +374,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#presences.get(options)
   }
 
-  /** Returns all events from now on as an async iterator, which buffers up to 1,000 events for a slow reader. */
-  events(
-    options: { readonly signal?: AbortSignal | undefined } = {},
-  ): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
+  /** Returns all events from now on as an async iterator. It throws `ERR_LIMIT` if its reader falls too far behind. */
+  events(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
     rejectUnknownOptions(options, ['signal'])
     this.#assertOpen()
-    return this.#reports.events(options.signal)
+    return this.#reports.events(options.signal, internalsOf(this.#host).limits)
   }
 
   /** @internal Whether the broker confirms that a node is not connected to it. Undefined if the engine cannot ask. */
@@ -492,21 +491,30 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   #broadcast(outgoing: Outgoing, except: ExcludeFilter | undefined): boolean {
+    const { topic, message, stringKeys, retained } = outgoing
+    // Whatever can fail does so before any node has the message.
+    const kept = retained && this.#retained?.admit(topic, message, stringKeys, typesOf(this.#options.terms))
+    const local = this.#subscribers.reaches(topic, except) ? this.#snapshot(outgoing) : undefined
     const belowHighWater = this.#engine.broadcast(outgoing)
     this.#published++
-    const { topic, message, stringKeys, retained } = outgoing
     const counts = this.#topicCounts
     if (counts !== undefined && (counts.size < MAX_COUNTED_TOPICS || counts.has(topic))) {
       counts.set(topic, (counts.get(topic) ?? 0) + 1)
     }
-    if (retained !== undefined) this.#retained?.put(topic, retained, message, stringKeys, typesOf(this.#options.terms))
-    this.#deliverLocally(outgoing, except)
+    if (retained !== undefined) this.#retained?.put(topic, retained, kept as unknown as Term)
+    if (local !== undefined) this.#local.deliver(local, outgoing.dispatcher, except)
     return belowHighWater
   }
 
-  #deliverLocally({ topic, message: sent, dispatcher }: Outgoing, except: ExcludeFilter | undefined): void {
-    const message = fromIncomingTerm(sent, this.#options.terms)
-    this.#local.deliver({ topic, message, node: this.#host.name, replayed: false }, dispatcher, except)
+  #deliverLocally(outgoing: Outgoing, except: ExcludeFilter | undefined): void {
+    this.#local.deliver(this.#snapshot(outgoing), outgoing.dispatcher, except)
+  }
+
+  /** @throws EncodeError */
+  #snapshot({ topic, message: sent }: Outgoing): SharedMessage {
+    const { terms } = this.#options
+    const message = fromIncomingTerm(sent, terms)
+    return new SharedMessage({ topic, message, node: this.#host.name, replayed: false }, terms).detach()
   }
 
   #receive(incoming: Incoming): void {
@@ -515,15 +523,15 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     const { topic, node, dispatcher, retained, bytes, as } = incoming
     const except = retained === undefined ? undefined : this.#replay?.learn(topic, retained, as)
     if (this.#dropIfUnrestored(incoming)) return
-    const message = fromIncomingTerm(incoming.message, this.#options.terms)
-    this.#local.deliver({ topic, message, node, replayed: false }, dispatcher, except, bytes, as)
+    const { terms } = this.#options
+    const delivery = { topic, message: fromIncomingTerm(incoming.message, terms), node, replayed: false }
+    this.#local.deliver(new SharedMessage(delivery, terms, bytes), dispatcher, except, as)
   }
 
   #restored(topic: string, stamp: RetainedStamp, message: Term): boolean {
     const dispatch = this.#closed ? undefined : this.#replay?.restore(topic, stamp, message)
     if (dispatch === undefined) return false
-    if (dispatch.delivery.message !== undefined && !this.#dropIfUnrestored(dispatch.delivery))
-      this.#local.dispatch(dispatch)
+    if (message !== undefined && !this.#dropIfUnrestored({ topic, message })) this.#local.dispatch(dispatch)
     return true
   }
 

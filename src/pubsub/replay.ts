@@ -2,7 +2,7 @@ import { withoutContext } from '../base/async-context.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { typesOf } from '../erlang/term/type-registry.ts'
-import { type DecodeAs, type Delivery, LOSSLESS, tryDecode } from './delivery.ts'
+import { type DecodeAs, LOSSLESS, SharedMessage, tryDecode } from './delivery.ts'
 import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
 import { matcher } from './pattern.ts'
 import { decodeRetained, isLater, type Retained, type RetainedStamp, type RetainedValues } from './retained.ts'
@@ -26,12 +26,9 @@ export class Replay {
       const message = tryDecode(subscription.terms ?? this.#terms, (terms) => decodeRetained(kept, terms))
       // `undefined` marks a removed value.
       if (message === undefined) continue
-      const { topic, stamp, encoded } = kept
+      const { topic, stamp } = kept
       if (message instanceof DecodeError) subscription.drop('undecodable', { topic, node: stamp.node, error: message })
-      else
-        withoutContext(() =>
-          subscription.take({ topic, message, node: stamp.node, replayed: true }, encoded.bytes.length),
-        )
+      else withoutContext(() => subscription.take(Object.assign(this.#share(kept, message), { hasOneReader: true })))
     }
   }
 
@@ -59,8 +56,11 @@ export class Replay {
     const as: DecodeAs = (terms) => decodeRetained(kept, terms)
     // The caller drops a message whose types this node cannot restore.
     const decoded = findTypeFailure(message) === undefined ? as(this.#terms) : message
-    const delivery: Delivery = { topic, message: decoded, node: stamp.node, replayed: true }
-    return new Dispatch(delivery, kept.encoded.bytes.length, as, ({ replay }) => !replay)
+    return new Dispatch(this.#share(kept, decoded), as, ({ replay }) => !replay)
+  }
+
+  #share({ topic, stamp, encoded }: Retained, message: Term): SharedMessage {
+    return new SharedMessage({ topic, message, node: stamp.node, replayed: true }, this.#terms, encoded.bytes.length)
   }
 
   #retainedFor({ topic, pattern }: Subscription): readonly Retained[] {

@@ -1,3 +1,4 @@
+import { TsunagiError } from '../base/errors.ts'
 import type { Defined } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import { encodeTerm } from '../erlang/term/encode.ts'
@@ -13,9 +14,12 @@ export interface RetainedStamp {
   readonly node: string
 }
 
-/** Limits of the retained values that a node keeps. The first eviction by a limit that you have not set logs a warning. */
+/**
+ * Limits of the retained values that a node keeps. A limit that you set evicts the oldest values. At a default limit,
+ * the broadcast throws `ERR_LIMIT` instead.
+ */
 export interface RetainOptions {
-  /** The maximum number of topics with a retained value. Beyond that, the oldest value is evicted. Default 1000. */
+  /** The maximum number of topics with a retained value. Default 1000. */
   readonly topics?: number | undefined
   /** The maximum encoded size of all retained values, in bytes. Default 16 MiB. */
   readonly bytes?: number | undefined
@@ -32,6 +36,11 @@ export interface Retained {
 const MAX_CLOCK_SKEW_MS = 24 * 3600 * 1000
 /** The size charged for each value in addition to its topic and its encoded form. */
 const VALUE_OVERHEAD_BYTES = 256
+/**
+ * Values from other nodes cannot be refused, and several nodes can each fill the default limits, as in a partition. So
+ * these values are only evicted at this multiple of the default size.
+ */
+const REMOTE_HEADROOM = 4
 
 const VERSION = Buffer.from([131])
 /** The value of a topic that has been cleared. It is kept so that an older value cannot return. */
@@ -44,28 +53,35 @@ const CLEARED = encodeTerm(undefined, { forTsunagi: true }).bytes
 export class RetainedValues {
   readonly #limits: Defined<RetainOptions>
   readonly #wall: () => number
-  readonly #onEvicted: ((topic: string, limit: keyof RetainOptions) => void) | undefined
+  readonly #chosen: RetainOptions
+  readonly #onLost: ((topic: string) => void) | undefined
   /** In the order they were stored. */
   readonly #values = new Map<string, Retained>()
+  /** The topics in `#values` that have been cleared, with their total size. They give way to values. */
+  readonly #cleared = new Set<string>()
+  #clearedBytes = 0
   #bytes = 0
   #latest = 0
 
   /**
    * @param wall returns milliseconds since 1970
-   * @param onEvicted called when a limit costs a topic its value
+   * @param chosen the limits that the application has set
+   * @param onLost called when a default limit costs a topic its value
    */
   constructor(
     limits: Defined<RetainOptions>,
     wall: () => number = wallClock,
-    onEvicted?: (topic: string, limit: keyof RetainOptions) => void,
+    chosen: RetainOptions = limits,
+    onLost?: (topic: string) => void,
   ) {
-    this.#onEvicted = onEvicted
+    this.#chosen = chosen
+    this.#onLost = onLost
     this.#limits = limits
     this.#wall = wall
   }
 
   get maxBytes(): number {
-    return this.#limits.bytes
+    return this.#chosen.bytes ?? REMOTE_HEADROOM * this.#limits.bytes
   }
 
   get topics(): number {
@@ -83,6 +99,30 @@ export class RetainedValues {
   }
 
   /**
+   * Encodes a value that this node is about to publish. The result can be passed to `put`.
+   *
+   * @throws TsunagiError `ERR_LIMIT` if the value would exceed a default limit; EncodeError
+   */
+  admit(topic: string, message: Term, stringKeys: boolean, types: TypeRegistry | undefined): EncodedTerm {
+    const encoded = encodeValue(message, stringKeys, types)
+    if (encoded.bytes.equals(CLEARED)) return encoded
+
+    const replaced = this.#cleared.has(topic) ? undefined : this.#values.get(topic)
+    const growth = {
+      topics: replaced === undefined ? 1 : 0,
+      bytes: storedBytes(topic, encoded) - (replaced === undefined ? 0 : storedBytes(topic, replaced.encoded)),
+    }
+    const used = { topics: this.#values.size - this.#cleared.size, bytes: this.#bytes - this.#clearedBytes }
+    for (const limit of ['topics', 'bytes'] as const) {
+      const max = this.#limits[limit]
+      if (this.#chosen[limit] !== undefined || growth[limit] <= 0 || used[limit] + growth[limit] <= max) continue
+      const advice = `Clear old topics, or set the retain.${limit} option on every node, above which the oldest are evicted`
+      throw new TsunagiError('ERR_LIMIT', `the retained values would exceed ${max} ${limit}. ${advice}`)
+    }
+    return encoded
+  }
+
+  /**
    * Stores a value. A value that is larger than the byte limit is not stored, but still removes the previous value.
    *
    * @returns false if the known value is newer
@@ -90,26 +130,38 @@ export class RetainedValues {
    */
   put(topic: string, stamp: RetainedStamp, message: Term, stringKeys = false, types?: TypeRegistry): boolean {
     if (!this.isNews(topic, stamp)) return false
-    const encoded = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true }, types)
+    const encoded = encodeValue(message, stringKeys, types)
     const weight = storedBytes(topic, encoded)
     this.#latest = Math.max(this.#latest, stamp.time)
     this.#delete(topic)
-    if (weight > this.#limits.bytes) {
-      this.#onEvicted?.(topic, 'bytes')
+    if (weight > this.maxBytes) {
+      if (this.#chosen.bytes === undefined) this.#onLost?.(topic)
       return true
     }
 
     encoded.detach()
     this.#values.set(topic, { topic, stamp, encoded })
     this.#bytes += weight
-    while (this.#values.size > this.#limits.topics || this.#bytes > this.#limits.bytes) {
-      const limit = this.#values.size > this.#limits.topics ? 'topics' : 'bytes'
-      const oldest = this.#values.values().next().value as Retained
-      this.#delete(oldest.topic)
-      if (!oldest.encoded.bytes.equals(CLEARED)) this.#onEvicted?.(oldest.topic, limit)
+    if (encoded.bytes.equals(CLEARED)) {
+      this.#cleared.add(topic)
+      this.#clearedBytes += weight
+    }
+    this.#evict()
+    return true
+  }
+
+  #evict(): void {
+    for (const topic of this.#cleared) {
+      if (this.#values.size <= this.#limits.topics && this.#bytes <= this.#limits.bytes) return
+      this.#delete(topic)
     }
 
-    return true
+    for (const topic of this.#values.keys()) {
+      const hasTooMany = this.#values.size > (this.#chosen.topics ?? Number.POSITIVE_INFINITY)
+      if (!hasTooMany && this.#bytes <= this.maxBytes) return
+      this.#delete(topic)
+      if (!hasTooMany && this.#chosen.bytes === undefined) this.#onLost?.(topic)
+    }
   }
 
   /** @internal Whether a stamp's time is too far ahead of this node's clock to be accepted. Optional for fakes. */
@@ -153,8 +205,14 @@ export class RetainedValues {
     const known = this.#values.get(topic)
     if (known === undefined) return
     this.#values.delete(topic)
-    this.#bytes -= storedBytes(topic, known.encoded)
+    const weight = storedBytes(topic, known.encoded)
+    this.#bytes -= weight
+    if (this.#cleared.delete(topic)) this.#clearedBytes -= weight
   }
+}
+
+function encodeValue(message: Term, stringKeys: boolean, types: TypeRegistry | undefined): EncodedTerm {
+  return encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true }, types)
 }
 
 export function decodeRetained({ encoded }: Pick<Retained, 'encoded'>, terms: DecodeOptions): Term {

@@ -1,68 +1,71 @@
+import type { Limits } from '../base/limits.ts'
+import { AsyncQueue } from '../base/queue.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { bufferedBytes, type Delivery, type Overflow } from './delivery.ts'
+import type { Delivery, Overflow, SharedMessage } from './delivery.ts'
 import { Subscription, type SubscriptionSettings } from './subscription.ts'
 
-type Waiter = (delivery: Delivery | undefined) => void
+/** The capacity of a stream that has an `overflow` policy. */
+const DEFAULT_CAPACITY = 1024
+
+/** How a stream buffers messages; see `StreamOptions`. */
+export interface StreamBuffer {
+  readonly capacity: number | undefined
+  readonly overflow: Overflow | undefined
+  readonly limits: Pick<Limits, 'mailboxBytes'>
+}
 
 /**
- * A subscription that is read with `for await`. It buffers up to `capacity` messages for a slow reader; `overflow`
- * decides what happens when the buffer is full. Leaving the loop closes the subscription.
+ * A subscription that is read with `for await`. If the reader falls too far behind, the subscription closes, and the
+ * loop throws `ERR_LIMIT` after the buffered messages, unless `overflow` is set. Leaving the loop closes the subscription.
  */
 export class MessageStream<T = Term> extends Subscription implements AsyncIterableIterator<T, undefined> {
   readonly #capacity: number
   readonly #maxBytes: number
-  readonly #overflow: Overflow
-  /** A ring buffer whose oldest message is at `#head`. */
-  #buffer: (Delivery | undefined)[] = []
-  /** The size of each message in `#buffer`. */
-  #sizes: number[] = []
-  #bytes = 0
-  #head = 0
-  #length = 0
-  readonly #waiters: Waiter[] = []
+  readonly #overflow: Overflow | undefined
+  readonly #queue: AsyncQueue<Delivery>
 
-  /** @param maxBytes the limit on the total size of the buffered messages */
-  constructor(settings: SubscriptionSettings, capacity: number, overflow: Overflow, maxBytes: number) {
+  constructor(settings: SubscriptionSettings, { capacity, overflow, limits }: StreamBuffer) {
     super(settings)
-    this.#capacity = capacity
-    this.#maxBytes = maxBytes
+    this.#capacity = capacity ?? DEFAULT_CAPACITY
+    this.#maxBytes = limits.mailboxBytes
     this.#overflow = overflow
+
+    const onClose = (): void => {
+      super.close()
+      if (this.#queue.hasOverflowed) this.drop('slow-subscriber')
+    }
+    // A stream with a policy enforces its own limits, so that it never overflows because of another stream.
+    const buffer = overflow === undefined ? { capacity, limits } : { limits: null }
+    this.#queue = new AsyncQueue({ ...buffer, onClose })
   }
 
   /** Messages in the buffer. */
   get length(): number {
-    return this.#length
+    return this.#queue.length
   }
 
-  override receive(delivery: Delivery, wireBytes: number): void {
-    const waiting = this.#waiters.shift()
-    if (waiting !== undefined) return waiting(delivery)
-
-    const bytes = bufferedBytes(delivery, wireBytes)
-    if (this.#fits(bytes)) return this.#push(delivery, bytes)
-    if (this.#overflow === 'drop-oldest') {
-      while (!this.#fits(bytes)) {
-        this.#shift()
-        this.drop('slow-subscriber')
-      }
-      return this.#push(delivery, bytes)
+  override receive(message: SharedMessage): void {
+    while (this.#overflow !== undefined && !this.#fits(message)) {
+      if (this.#overflow !== 'drop-oldest') return this.fellBehind()
+      this.#queue.shift()
+      this.drop('slow-subscriber')
     }
+    this.#queue.pushShared(message)
+  }
 
-    this.drop('slow-subscriber')
+  override fellBehind(): void {
+    if (this.#overflow === undefined) return this.#queue.overflow('limits.mailboxBytes or limits.mailboxMessages')
+    super.fellBehind()
     if (this.#overflow === 'close') this.close()
   }
 
+  /** @throws TsunagiError `ERR_LIMIT` if the reader has fallen behind */
   next(): Promise<IteratorResult<T, undefined>> {
-    return this.#next((delivery) => delivery.message as T)
+    return this.#queue.next().then(messageOf) as Promise<IteratorResult<T, undefined>>
   }
 
   return(): Promise<IteratorResult<T, undefined>> {
-    this.#buffer = []
-    this.#sizes = []
-    this.#length = 0
-    this.#bytes = 0
-    this.close()
-    return Promise.resolve({ value: undefined, done: true })
+    return this.#queue.return() as Promise<IteratorResult<T, undefined>>
   }
 
   [Symbol.asyncIterator](): this {
@@ -87,67 +90,24 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   }
 
   async *#deliveries(): AsyncGenerator<Delivery, void, undefined> {
-    for (;;) {
-      const { value, done } = await this.#next((delivery) => delivery)
-      if (done === true) return
-      yield value
-    }
+    yield* this.#queue
   }
 
   override close(): void {
-    super.close()
-    for (const waiting of this.#waiters.splice(0)) waiting(undefined)
+    this.#queue.close()
   }
 
   protected override describeState(): string {
-    return `${this.#length} waiting, ${super.describeState()}`
-  }
-
-  #next<R>(read: (delivery: Delivery) => R): Promise<IteratorResult<R, undefined>> {
-    const held = this.#shift()
-    if (held !== undefined) return Promise.resolve({ value: read(held), done: false })
-    if (this.closed) return Promise.resolve({ value: undefined, done: true })
-    return new Promise((resolve) => {
-      this.#waiters.push((delivery) =>
-        resolve(delivery === undefined ? { value: undefined, done: true } : { value: read(delivery), done: false }),
-      )
-    })
+    return `${this.length} waiting, ${super.describeState()}`
   }
 
   /** An empty buffer has room for a message of any size. */
-  #fits(bytes: number): boolean {
-    return this.#length === 0 || (this.#length < this.#capacity && this.#bytes + bytes <= this.#maxBytes)
+  #fits(message: SharedMessage): boolean {
+    const { length, bytes } = this.#queue
+    return length === 0 || (length < this.#capacity && bytes + message.bytes <= this.#maxBytes)
   }
+}
 
-  #push(delivery: Delivery, bytes: number): void {
-    if (this.#length === this.#buffer.length) this.#grow()
-    const index = (this.#head + this.#length) % this.#buffer.length
-    this.#buffer[index] = delivery
-    this.#sizes[index] = bytes
-    this.#bytes += bytes
-    this.#length++
-  }
-
-  #shift(): Delivery | undefined {
-    if (this.#length === 0) return undefined
-    const delivery = this.#buffer[this.#head]
-    this.#buffer[this.#head] = undefined
-    this.#bytes -= this.#sizes[this.#head] as number
-    this.#head = (this.#head + 1) % this.#buffer.length
-    this.#length--
-    return delivery
-  }
-
-  #grow(): void {
-    const held = [...this.#buffer.slice(this.#head), ...this.#buffer.slice(0, this.#head)]
-    const sizes = [...this.#sizes.slice(this.#head), ...this.#sizes.slice(0, this.#head)]
-    const size = Math.min(Math.max(8, held.length * 2), this.#capacity)
-    for (let i = held.length; i < size; i++) {
-      held.push(undefined)
-      sizes.push(0)
-    }
-    this.#buffer = held
-    this.#sizes = sizes
-    this.#head = 0
-  }
+function messageOf(result: IteratorResult<Delivery>): IteratorResult<Term, undefined> {
+  return result.done === true ? result : { value: result.value.message, done: false }
 }

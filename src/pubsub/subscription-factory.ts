@@ -8,7 +8,7 @@ import { DECODE_OPTIONS, resolveTermOptions } from '../erlang/term/term.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { NodeInternals } from '../node/node-internals.ts'
-import type { Delivery } from './delivery.ts'
+import type { SharedMessage } from './delivery.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
 import type { Subscribers } from './local-delivery.ts'
 import {
@@ -115,13 +115,10 @@ export class SubscriptionFactory {
     }
 
     rejectUnknownOptions(options, [...COMMON_OPTIONS, 'capacity', 'overflow', 'onMessage', 'to'])
-    const { capacity, overflow } = options as StreamOptions
-    return new MessageStream(
-      settings,
-      checkCapacity(capacity ?? this.#options.capacity, 'capacity'),
-      checkOverflow(overflow ?? this.#options.overflow, 'overflow'),
-      internalsOf(this.#host).limits.mailboxBytes,
-    )
+    const { capacity = this.#options.capacity, overflow = this.#options.overflow } = options as StreamOptions
+    if (capacity !== undefined) checkCapacity(capacity, 'capacity')
+    if (overflow !== undefined) checkOverflow(overflow, 'overflow')
+    return new MessageStream(settings, { capacity, overflow, limits: internalsOf(this.#host).limits })
   }
 
   /** Undefined if the engine already decodes messages with these options. */
@@ -161,10 +158,14 @@ class ProcessSubscription extends Subscription {
     process.watch(this.#onEnd)
   }
 
-  override receive(delivery: Delivery, bytes: number): void {
+  override receive(message: SharedMessage): void {
     const process = this.#process
-    if (process === undefined) this.drop('no-process')
-    else process.deliver(delivery.message, bytes)
+    if (process === undefined) return this.drop('no-process')
+    try {
+      process.deliver(message.open().message, message.wireBytes)
+    } catch (error) {
+      this.reject('undecodable', message, error)
+    }
   }
 
   override close(): void {

@@ -138,7 +138,7 @@ describeOtp(
       const presence = open()
       for (let i = 50; i < 100; i++) presence.track(TOPIC, i, { n: i })
       await presence.ready()
-      expect([...presence.list(TOPIC).keys()].filter((key) => (key as number) < 50)).toHaveLength(50)
+      expect([...presence.list(TOPIC).keys()].filter((key) => Number(key) < 50)).toHaveLength(50)
       await listsThere('for(i <- 0..99, do: {i, %{n: i}})')
       await elixir.eval('for i <- 0..49, do: Spy.kill(:"p#{i}")')
       await vi.waitFor(() => expect(presence.list(TOPIC).size).toBe(50), waiting)

@@ -15,17 +15,26 @@ function broadcastTen(): void {
   for (let i = 0; i < 10; i++) pubsub.broadcast('large', LARGE)
 }
 
+async function expectOverflow(iterator: AsyncIterator<unknown>, buffered: number): Promise<void> {
+  for (let i = 0; i < buffered; i++) expect((await iterator.next()).done).toBe(false)
+  await expect(iterator.next()).rejects.toMatchObject({ code: 'ERR_LIMIT' })
+}
+
 describe('limits.mailboxBytes bounds', () => {
-  it("an iterator's local messages", () => {
-    const stream = pubsub.subscribe('large')
+  it("an iterator's local messages, which it holds once with the other iterators", async () => {
+    const streams = [pubsub.subscribe('large'), pubsub.subscribe('large')]
     broadcastTen()
-    expect([stream.length, stream.dropped]).toEqual([3, 7])
+    for (const stream of streams) await expectOverflow(stream, 4)
+    expect([pubsub.stats.subscriptions, pubsub.stats.dropped]).toEqual([0, { 'slow-subscriber': 2 }])
   })
 
-  it('the messages that a subscriber broadcasts while it runs', () => {
+  it('the messages that a subscriber broadcasts while it runs', async () => {
+    const stream = pubsub.subscribe('large')
+    const callback = pubsub.subscribe('large', { onMessage() {} })
     pubsub.subscribe('start', { onMessage: broadcastTen })
     pubsub.broadcast('start', 1)
-    expect(pubsub.stats.dropped).toMatchObject({ 'slow-subscriber': 7 })
+    expect(callback.dropped).toBe(7)
+    await expectOverflow(stream, 0)
   })
 
   it('the messages that wait for an asynchronous schema', () => {
@@ -37,10 +46,10 @@ describe('limits.mailboxBytes bounds', () => {
     expect(subscription.dropped).toBe(7)
   })
 
-  it("a presence watch's diffs", () => {
+  it("a presence watch's diffs", async () => {
     const presence = pubsub.presence({ name: 'App.Presence' })
     const watch = presence.watch('room')
     for (let i = 0; i < 10; i++) presence.track('room', i, LARGE)
-    expect([watch.length, watch.dropped]).toEqual([3, 7])
+    await expectOverflow(watch, 4)
   })
 })

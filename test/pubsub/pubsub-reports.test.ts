@@ -99,14 +99,11 @@ describe('the reports of a pub/sub', () => {
     expect(reports.lastDroppedTopic('link-full')).toBe('link-full')
   })
 
-  it('emit leaving once, and warn once about evicted values', () => {
+  it('emit leaving once', () => {
     const onLeaving = vi.fn()
     emitter.on('leaving', onLeaving)
-    for (const topic of ['a', 'b']) {
-      reports.leaving()
-      reports.retainedValueEvicted(topic, 'topics', 1)
-    }
-    expect([onLeaving.mock.calls.length, lines.length]).toEqual([1, 1])
+    for (let i = 0; i < 2; i++) reports.leaving()
+    expect(onLeaving).toHaveBeenCalledOnce()
   })
 
   it('are limited when listeners cause further losses', async () => {

@@ -99,16 +99,6 @@ describe('node.pubsub', () => {
 })
 
 describe('a subscription', () => {
-  it('gets the same object that was broadcast on this node', () => {
-    const got: unknown[] = []
-    pubsub.subscribe('t', { onMessage: (message) => got.push(message) })
-    const message = { a: [1] }
-    pubsub.broadcast('t', message)
-    pubsub.localBroadcast('t', message)
-    expect(got).toEqual([message, message])
-    expect(got[0]).toBe(message)
-  })
-
   it('gets the topic, the sending node, and whether the message was retained', () => {
     const got: Delivery[] = []
     pubsub.subscribe('t', { onMessage: (_message, delivery) => got.push(delivery) })
@@ -346,7 +336,7 @@ describe('a subscription that is read', () => {
 
   it('drops the newest message, the oldest, or closes when its buffer is full', async () => {
     const lost = losses()
-    const newest = pubsub.subscribe('t', { capacity: 3 })
+    const newest = pubsub.subscribe('t', { capacity: 3, overflow: 'drop-newest' })
     const oldest = pubsub.subscribe('t', { capacity: 3, overflow: 'drop-oldest' })
     const closing = pubsub.subscribe('t', { capacity: 3, overflow: 'close' })
     for (let n = 0; n < 6; n++) pubsub.broadcast('t', n)

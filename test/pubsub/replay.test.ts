@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { Delivery } from '../../src/pubsub/delivery.ts'
+import type { SharedMessage } from '../../src/pubsub/delivery.ts'
 import type { ExcludeFilter } from '../../src/pubsub/local-delivery.ts'
 import { Replay } from '../../src/pubsub/replay.ts'
 import { RetainedValues } from '../../src/pubsub/retained.ts'
@@ -15,8 +15,8 @@ function replayed(replay: Replay, topic: string, limit = 10): unknown[] {
     topic,
     pattern: topic.includes('*'),
     closed: false,
-    take({ message }: Delivery): void {
-      subscription.closed = messages.push(message) === limit
+    take(message: SharedMessage): void {
+      subscription.closed = messages.push(message.open().message) === limit
     },
   }
   replay.begin(subscription as unknown as Subscription)
@@ -45,7 +45,7 @@ describe('a value that is restored from another node', () => {
   it('reaches each subscription once, although its live broadcast follows', () => {
     const replay = newReplay()
     const restored = replay.restore('room', stampAt(1), 'value')
-    expect([restored?.delivery.replayed, receivers(restored?.except)]).toEqual([true, ['replay']])
+    expect([restored?.message.open().replayed, receivers(restored?.except)]).toEqual([true, ['replay']])
     expect(receivers(replay.learn('room', stampAt(1), () => 'value'))).toEqual(['live'])
   })
 

@@ -17,9 +17,7 @@ function sizeOf(topic: string, message: string): number {
 it('keeps the latest value of each topic, and evicts only as many of the oldest as its limits require', () => {
   for (const random of randomRuns(15)) {
     const limits = { topics: 2 + random.below(5), bytes: random.pick([1, 3, 10]) * sizeOf('a', 'x'.repeat(500)) }
-    const [reported, evicted]: [string[], unknown[]] = [[], []]
-    const report = (topic: string) => reported.push(topic)
-    const values = new RetainedValues(limits, () => 1000, report)
+    const values = new RetainedValues(limits, () => 1000)
     let kept: { topic: string; stamp: RetainedStamp; bytes: number }[] = []
     let latest = 0
 
@@ -37,9 +35,8 @@ it('keeps the latest value of each topic, and evicts only as many of the oldest 
         kept = kept.filter((value) => value !== known)
         const bytes = sizeOf(topic, message)
         if (bytes <= limits.bytes) kept.push({ topic, stamp, bytes })
-        else evicted.push(topic)
         while (kept.length > limits.topics || sum(kept.map(({ bytes }) => bytes)) > limits.bytes) {
-          evicted.push(kept.shift()?.topic)
+          kept.shift()
         }
       }
 
@@ -49,7 +46,6 @@ it('keeps the latest value of each topic, and evicts only as many of the oldest 
         sum(kept.map(({ bytes }) => bytes)),
       ])
     }
-    expect(reported).toEqual(evicted)
   }
 })
 

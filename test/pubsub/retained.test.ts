@@ -1,6 +1,5 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
-import { silentLogger } from '../../src/base/logger.ts'
 import { atom, Float, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
@@ -61,40 +60,47 @@ describe('retained values', () => {
   })
 })
 
-describe('the eviction of a retained value', () => {
+describe('the limits on retained values', () => {
+  const LIMIT = expect.objectContaining({ code: 'ERR_LIMIT' })
+
   async function open(retain: RetainOptions = {}) {
-    const warnings: string[] = []
-    const warn = (_fields: object, message: string) => void (message.includes('retained') && warnings.push(message))
-    const pubsub = (await clusterOf(1, { logger: { ...silentLogger, warn } })).nodes[0].pubsub(NAME, { retain })
+    const pubsub = (await clusterOf(1)).nodes[0].pubsub(NAME, { retain })
     const keep = (topic: number, value: Term) => pubsub.broadcast(`t${topic}`, value, { retain: true })
-    return { warnings, keep }
+    const replay = (topic: number) => new Inbox(pubsub, `t${topic}`, { replay: true }).messages
+    return { keep, replay }
   }
 
-  it.each([{}, { bytes: 2 ** 30 }])('warns once at the default number of topics, with %o', async (retain) => {
-    const { warnings, keep } = await open(retain)
+  it.each([{}, { bytes: 2 ** 30 }])('refuse a 1,001st topic until one is cleared, with %o', async (retain) => {
+    const { keep, replay } = await open(retain)
     for (let i = 0; i < 1000; i++) keep(i, i)
-    expect(warnings).toEqual([])
-
-    for (let i = 1000; i < 1010; i++) keep(i, i)
-    expect(warnings).toEqual([expect.stringMatching(/"t0" .* default limit of 1000 topics.* retain\.topics/)])
+    const received = replay(1000)
+    expect(() => keep(1000, 'refused')).toThrow(LIMIT)
+    keep(1, 'replaced')
+    keep(2, undefined)
+    keep(1000, 'accepted')
+    expect([replay(0), replay(1), received]).toEqual([[0], ['replaced'], ['accepted']])
   })
 
-  it.each([[[9, 9]], [[17]]])('warns at the default size, with values of %o MiB', async (sizes) => {
-    const { warnings, keep } = await open()
-    for (const [i, size] of sizes.entries()) keep(i, new Uint8Array(size * 2 ** 20))
-    expect(warnings).toEqual([expect.stringMatching(/"t0" .* retain\.bytes/)])
+  it('refuse a value beyond 16 MiB', async () => {
+    const { keep } = await open()
+    const large = new Uint8Array(9 * 2 ** 20)
+    for (let i = 0; i < 2; i++) keep(0, large)
+    expect(() => keep(1, large)).toThrow(LIMIT)
   })
 
-  it.each([{ topics: 1000 }, { bytes: 10_000 }])('is quiet with the limit %o', async (retain) => {
-    const { warnings, keep } = await open(retain)
+  it.each([{ topics: 1000 }, { bytes: 10_000 }])('evict the oldest value, with %o', async (retain) => {
+    const { keep, replay } = await open(retain)
     for (let i = 0; i < 1010; i++) keep(i, i)
-    expect(warnings).toEqual([])
+    expect([replay(0), replay(1009)]).toEqual([[], [1009]])
   })
 
-  it('is quiet if the topic had been cleared', async () => {
-    const { warnings, keep } = await open()
-    for (let i = 0; i < 1010; i++) for (const value of [i, undefined]) keep(i, value)
-    expect(warnings).toEqual([])
+  it("leave room for other nodes' values, and report the loss of one", () => {
+    const lost: string[] = []
+    const values = new RetainedValues({ topics: 1, bytes: 1000 }, undefined, {}, (topic) => lost.push(topic))
+    for (const topic of 'abcd') values.put(topic, values.stamp('b'), 'x'.repeat(700))
+    expect([values.topics, lost]).toEqual([4, []])
+    values.put('e', values.stamp('b'), 'x'.repeat(700))
+    expect(lost).toEqual(['a'])
   })
 })
 

@@ -2,19 +2,23 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import type { StandardResult } from '../../src/erlang/kernel/rpc/schema.ts'
-import type { Overflow } from '../../src/pubsub/delivery.ts'
+import { type Overflow, SharedMessage } from '../../src/pubsub/delivery.ts'
 import { MessageStream } from '../../src/pubsub/stream.ts'
 import { SchemaGate } from '../../src/pubsub/subscription.ts'
 import { randomRuns, sum, takeAny } from '../support/random-runs.ts'
 
+const KiB = 1024
 const MAX_BYTES = 100
 
 function subscribe(capacity: number, overflow: Overflow, maxBytes: number, gate?: SchemaGate) {
   const owner = { ended() {}, failed() {}, lost() {} }
   const settings = { topic: 't', pattern: false, metadata: undefined, terms: undefined, replay: false, gate, owner }
-  const stream = new MessageStream<number>(settings, capacity, overflow, maxBytes)
-  const send = (message: number, bytes: number) =>
-    stream.take({ topic: 't', message, node: 'a', replayed: false }, bytes)
+  const stream = new MessageStream<number>(settings, { capacity, overflow, limits: { mailboxBytes: maxBytes * KiB } })
+  // Sizes are in KiB, and include the overhead of a message and of a validation.
+  const send = (message: number, size: number) => {
+    const wireBytes = size * KiB - 256 - (gate ? KiB : 0)
+    stream.take(new SharedMessage({ topic: 't', message, node: 'a', replayed: false }, {}, wireBytes))
+  }
   return { stream, send }
 }
 
@@ -58,16 +62,15 @@ it('an asynchronous schema keeps the order, and has its whole capacity again how
       )
       return promise
     }
-    const gate = new SchemaGate({ '~standard': { version: 1, vendor: 'test', validate } }, MAX_BYTES)
-    const { stream, send } = subscribe(1000, 'close', Number.POSITIVE_INFINITY, gate)
+    const gate = new SchemaGate({ '~standard': { version: 1, vendor: 'test', validate } }, MAX_BYTES * KiB)
+    const { stream, send } = subscribe(1000, 'drop-newest', Number.POSITIVE_INFINITY, gate)
     const valid: number[] = []
     let message = 0
 
-    // More messages in all than may be validated at a time.
     while (message < 1800) {
       let pendingBytes = 0
       for (let i = 0; i < 12; i++, message++) {
-        const bytes = 1 + random.below(20)
+        const bytes = 2 + random.below(20)
         send(message, bytes)
         if (pendingBytes + bytes > MAX_BYTES) continue
         pendingBytes += bytes

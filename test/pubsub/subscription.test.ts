@@ -1,14 +1,17 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import type { Delivery, OnMessage } from '../../src/pubsub/delivery.ts'
+import { type Delivery, type OnMessage, SharedMessage } from '../../src/pubsub/delivery.ts'
 import { CallbackSubscription, SchemaGate } from '../../src/pubsub/subscription.ts'
 
 function subscribe(onMessage: OnMessage, gate?: SchemaGate) {
   const owner = { ended: vi.fn(), failed: vi.fn(), lost: vi.fn() }
   const settings = { topic: 'news', pattern: false, metadata: undefined, terms: undefined, replay: false }
   const subscription = new CallbackSubscription({ ...settings, gate, owner }, onMessage)
-  const take = (message: unknown, bytes = 1) => subscription.take({ topic: 'news', message } as Delivery, bytes)
+  const take = (message: unknown, bytes = 1) =>
+    subscription.take(
+      Object.assign(new SharedMessage({ topic: 'news', message } as Delivery, {}, bytes), { hasOneReader: true }),
+    )
   return { owner, subscription, take }
 }
 
@@ -44,7 +47,6 @@ describe('a subscription with a schema', () => {
   })
 
   it.each([
-    ['1,024 validations', 2 ** 30, 1, 1024],
     ['its limit in bytes', 25_000, 10_000, 2],
     ['one oversized message', 1, 10_000, 1],
   ])('drops messages beyond %s, until those have finished', async (_, maxBytes, bytes, count) => {

@@ -26,7 +26,7 @@ import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
 import { type CallOutcome, isApplicationCall, KERNEL_SERVERS, outcomeOf } from './response-times.ts'
 import type { MessageReceiver } from './router.ts'
-import { type Sender, sendMessage } from './send.ts'
+import { forLocalReceiver, type Sender, sendMessage } from './send.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
 import type { Watchable, Watcher, Watchers } from './watchers.ts'
 
@@ -170,14 +170,15 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
         }))
       }
 
-      if (node === router.nodeAtom) this.#sendLocal(callMessage(label, this.#caller.pid, this.ref, request))
+      if (node === router.nodeAtom) this.#sendLocal(label, request)
       else this.#sendRemote(node, label, request)
     } catch (error) {
       this.fail(error)
     }
   }
 
-  #sendLocal(message: Term): void {
+  #sendLocal(label: Atom, request: Term): void {
+    const message = callMessage(label, this.#caller.pid, this.ref, forLocalReceiver(this.#caller, request))
     const process = this.#table.lookUp(this.#to)
     if (process === undefined) return this.down(NOPROC)
     if (process.pid.equals(this.#caller.pid)) {

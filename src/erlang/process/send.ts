@@ -2,6 +2,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { isAtom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
+import { copyMessage } from '../term/message-copy.ts'
 import type { Term } from '../term/term.ts'
 import { type Destination, toAddress } from './address.ts'
 import { castMessage, isReply } from './gen.ts'
@@ -12,11 +13,20 @@ import type { ProcessTable } from './process-table.ts'
 export interface Sender {
   readonly pid: Pid
   readonly table: ProcessTable
+  /** Set for an internal process, whose protocol decides itself which parts of a message need a copy. */
+  readonly sharesMessages?: boolean
+}
+
+/** An internal message that never leaves its node, and is passed by reference. */
+export abstract class LocalMessage {}
+
+/** Returns what a receiver on this node gets. @throws EncodeError */
+export function forLocalReceiver(from: Sender, message: Term): Term {
+  return from.sharesMessages || message instanceof LocalMessage ? message : copyMessage(message, from.table.terms)
 }
 
 /**
- * Sends a message. A local receiver gets the same object, not a copy, so neither side may mutate it afterward. Returns
- * false if the connection to a remote receiver is over its high-water mark.
+ * Sends a message. Returns false if the connection to a remote receiver is over its high-water mark.
  *
  * @param owner if `to` is an alias: the process that created it, if known
  * @throws TsunagiError `ERR_NOPROC` for a bare name that is not registered, like Erlang's `Name ! Message`. As in
@@ -29,7 +39,7 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
 
   if (address instanceof Pid) {
     if (address.nodeAtom !== router.nodeAtom) return router.sendToPid(from.pid, address, message)
-    table.find(address)?.deliver(message, 0)
+    table.find(address)?.deliver(forLocalReceiver(from, message), 0)
     return true
   }
 
@@ -39,13 +49,13 @@ export function sendMessage(from: Sender, to: Destination, message: Term, owner?
       if (isReply(message)) removeRequestMonitor(table, address)
       return hasRoom
     }
-    table.references.find(address)?.receiver?.deliver(message, 0)
+    table.references.find(address)?.receiver?.deliver(forLocalReceiver(from, message), 0)
     return true
   }
 
   if (address.node !== router.nodeAtom) return router.sendToName(from.pid, address.node, address.name, message)
   const process = table.names.find(address.name)
-  if (process !== undefined) process.deliver(message, 0)
+  if (process !== undefined) process.deliver(forLocalReceiver(from, message), 0)
   else if (typeof to === 'string' || isAtom(to)) {
     throw new TsunagiError('ERR_NOPROC', `no process is registered as ${address.name.name}`)
   }
@@ -65,6 +75,7 @@ export function sendCast(from: Sender, to: Destination, message: Term): boolean 
 /** Sends an exit signal, like Erlang's `exit/2`. */
 export function sendExit(from: Sender, to: Pid, reason: Term): void {
   const { router } = from.table
-  if (to.nodeAtom === router.nodeAtom) from.table.find(to)?.receiveExit('exit', from.pid, reason)
+  if (to.nodeAtom === router.nodeAtom)
+    from.table.find(to)?.receiveExit('exit', from.pid, forLocalReceiver(from, reason))
   else router.exit2(from.pid, to, reason)
 }

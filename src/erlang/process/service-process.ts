@@ -64,6 +64,10 @@ export class ServiceProcess extends LocalProcess {
     return {}
   }
 
+  get sharesMessages(): boolean {
+    return true
+  }
+
   override get kind(): ProcessKind {
     return 'service'
   }

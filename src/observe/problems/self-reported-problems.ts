@@ -201,7 +201,7 @@ function* vitalProblems(known: KnownNode, now: number, nameOf: NodeNameFormatter
 const ADVICE_BY_DROP_CAUSE: Readonly<Record<string, string>> = {
   'slow-subscriber': 'A subscriber is not keeping up. Do less work per message, or increase its buffer.',
   'link-full': 'The receiver or the network cannot keep up with the sender.',
-  'too-large': 'Send smaller messages, or raise the size limit on the server.',
+  'too-large': 'Send smaller messages, or raise the size limit on the server. For retained values, set retain.bytes.',
   disconnected: 'The message broker is unreachable.',
 }
 

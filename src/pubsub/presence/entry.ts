@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../base/maps.ts'
 import { termKey } from '../../erlang/term/equal.ts'
-import type { Pid, Term } from '../../erlang/term/index.ts'
+import { Float, isAtom, type Pid, print, type Term } from '../../erlang/term/index.ts'
 import type { ReplicaKey } from './replicas.ts'
 
 /** The data of an entry: a process tracked under a key on a topic. */
@@ -23,7 +23,7 @@ export class Entry implements Tracked {
   readonly topic: Term
   readonly key: Term
   readonly meta: Term
-  /** A comparable id for `key`: two ids are equal if and only if the keys are equal. */
+  /** See {@link keyId}. */
   readonly keyId: unknown
 
   /** @throws TsunagiError `ERR_LIMIT` if the key is nested too deeply */
@@ -34,8 +34,21 @@ export class Entry implements Tracked {
     this.topic = topic
     this.key = key
     this.meta = meta
-    this.keyId = termKey(key)
+    this.keyId = keyId(key)
   }
+}
+
+/** The result of Elixir's `to_string`, which browsers get, or the printed term if `to_string` does not support it. */
+export function keyText(key: Term): string {
+  if (key === null) return ''
+  if (typeof key !== 'object') return String(key)
+  return isAtom(key) ? key.name : print(key)
+}
+
+/** A comparable id for a key. Strings, numbers and atoms have the same id if they have the same text. */
+export function keyId(key: Term): unknown {
+  const hasText = typeof key !== 'object' || key === null || isAtom(key) || key instanceof Float
+  return termKey(hasText ? keyText(key) : key)
 }
 
 /** Entries that became visible, and entries that are no longer visible. An update is both. */

@@ -51,10 +51,6 @@ export class Owners {
     return this.#owners.get(pid.key)?.handles ?? []
   }
 
-  all(): PresenceHandle[] {
-    return [...this.#owners.values()].flatMap(({ handles }) => [...handles])
-  }
-
   /** Starts a process for a handle that was created without a `pid`. */
   create(): Pid {
     const process = this.#internals.serve(undefined, LOSSLESS, () => {})
@@ -176,7 +172,7 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
     return this.entry === undefined
   }
 
-  /** The current metadata with `phx_ref`; undefined once the handle is closed. */
+  /** A copy of the current metadata with `phx_ref`; undefined once the handle is closed. */
   get meta(): M | undefined {
     return this.entry === undefined ? undefined : (this.#owner.metaOf(this.entry) as M)
   }
@@ -188,7 +184,7 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
   }
 
   /**
-   * Replaces the metadata. `meta` can be a function, which may edit and return the current metadata.
+   * Replaces the metadata. `meta` can be a function, which may edit and return its copy of the current metadata.
    * Returns false if the handle is closed (Phoenix.Tracker: `:nopresence`).
    *
    * @throws EncodeError, OptionError

@@ -51,9 +51,9 @@ export interface PresenceOptions extends DecodeOptions {
    */
   readonly maxEntries?: number | undefined
   /**
-   * Allows keys other than strings, numbers and atoms, and metadata that is not JSON. A Phoenix.Presence crashes when
-   * it sends such an entry to browsers, so use this only if no BEAM node has a Phoenix.Presence of this name. Default
-   * false.
+   * Allows keys other than strings, numbers and atoms, and metadata that is not JSON, such as structs. A Phoenix.Presence
+   * crashes when it sends such an entry to browsers, so use this only if no BEAM node has a Phoenix.Presence of this
+   * name. Default false.
    */
   readonly anyTerms?: boolean | undefined
   /** Whether changes are broadcast on this node as `presence_diff`, as in Phoenix.Presence. Default true. */
@@ -132,7 +132,7 @@ export interface TrackOptions {
 
 /** Options for `presence.watch`. */
 export interface WatchOptions {
-  /** Diffs buffered for a slow reader. When the buffer is full, the oldest is dropped. Default 1000. */
+  /** The most diffs that are buffered for a slow reader. Default: as many as fit into `limits.mailboxBytes`. */
   readonly capacity?: number | undefined
   /** Closes the iterator when aborted. */
   readonly signal?: AbortSignal | undefined

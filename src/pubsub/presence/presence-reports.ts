@@ -1,4 +1,5 @@
 import type { EventEmitter } from 'node:events'
+import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { emit } from '../../base/events.ts'
 import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
 import { childLogger, type Logger } from '../../base/logger.ts'
@@ -6,7 +7,15 @@ import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { Diff, Entry } from './entry.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
-import { byTopic, type Meta, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
+import {
+  byTopic,
+  type Meta,
+  type PresenceDiff,
+  type Present,
+  presenceDiffBroadcast,
+  type TopicDiff,
+  type Views,
+} from './present.ts'
 import { replicaName } from './replicas.ts'
 import { type PresenceHost, type RefusalCause, type ShardEvents, shardNumber } from './tracker.ts'
 
@@ -58,11 +67,7 @@ export class PresenceReports {
       watches.delete(watch)
       if (watches.size === 0) this.#watches.delete(topic)
     }
-    const watch = new PresenceWatch(present, {
-      ...options,
-      onClose,
-      maxBytes: internalsOf(this.#host.node).limits.mailboxBytes,
-    })
+    const watch = new PresenceWatch(present, { ...options, onClose, limits: internalsOf(this.#host.node).limits })
     if (watch.closed) return watch
     watches.add(watch)
     this.#watches.set(topic, watches)
@@ -111,12 +116,9 @@ export class PresenceReports {
   #emitPending(): void {
     if (this.#emitting) return
     this.#emitting = true
-    const view = (entry: Entry): Present => this.#views.present(entry)
     // The loop includes diffs that listeners add during it.
     for (const { shard, diff } of this.#pending) {
-      for (const { topic, joins, leaves } of byTopic(diff, (entry, topic) => this.#accepts(shard, entry, topic))) {
-        if (this.#isObserved(topic)) this.#emitDiff({ topic, joins: joins.map(view), leaves: leaves.map(view) })
-      }
+      for (const part of byTopic(diff, (entry, topic) => this.#accepts(shard, entry, topic))) this.#emitDiff(part)
     }
     this.#pending = []
     this.#emitting = false
@@ -128,20 +130,25 @@ export class PresenceReports {
     return false
   }
 
-  /** Converting entries is costly, so it is skipped if nobody would see them. */
-  #isObserved(topic: string): boolean {
-    if (this.#watches.has(topic) || (this.#options.broadcastDiffs && this.#host.hasSubscribers(topic))) return true
-    return (['join', 'leave', 'diff'] as const).some((event) => this.#emitter.listenerCount(event) > 0)
-  }
-
-  #emitDiff(diff: PresenceDiff): void {
+  /** Each observer gets its own copy. Converting entries is costly, so it is skipped if nobody would see them. */
+  #emitDiff(diff: TopicDiff): void {
     if (this.#closed) return
-    for (const present of diff.leaves) this.#emit('leave', present)
-    for (const present of diff.joins) this.#emit('join', present)
-    this.#emit('diff', diff)
-    for (const watch of [...(this.#watches.get(diff.topic) ?? [])]) watch.push(diff)
-    if (this.#closed || !this.#options.broadcastDiffs || !this.#host.hasSubscribers(diff.topic)) return
-    this.#host.pubsub.localBroadcast(diff.topic, presenceDiffBroadcast(diff), INTERNAL_PROTOCOL)
+    const { topic } = diff
+    const views = this.#views
+    const hasListeners = (event: keyof PresenceEvents): boolean => this.#emitter.listenerCount(event) > 0
+
+    if (hasListeners('leave')) for (const entry of diff.leaves) this.#emit('leave', views.present(entry))
+    if (hasListeners('join')) for (const entry of diff.joins) this.#emit('join', views.present(entry))
+    if (hasListeners('diff')) this.#emit('diff', views.diff(diff))
+
+    const watches = this.#watches.get(topic)
+    if (watches !== undefined) {
+      const shared = { bytes: estimateBytes(diff), open: () => views.diff(diff) }
+      for (const watch of [...watches]) watch.pushShared(shared)
+    }
+
+    if (this.#closed || !this.#options.broadcastDiffs || !this.#host.hasSubscribers(topic)) return
+    this.#host.pubsub.localBroadcast(topic, presenceDiffBroadcast(views.diff(diff)), INTERNAL_PROTOCOL)
   }
 
   #onRefused(refusal: PresenceRefusal): void {
@@ -231,8 +238,8 @@ export interface PresenceEvents<M extends object = Meta> {
 }
 
 /**
- * An async iterator over the changes of a topic, returned by `presence.watch`. Buffers up to `capacity` diffs for a
- * slow reader. If `dropped` is not 0, use `presence.list` for the current entries.
+ * An async iterator over the changes of a topic, returned by `presence.watch`. It throws `ERR_LIMIT` if its
+ * reader falls too far behind.
  */
 export class PresenceWatch<M extends object = Meta> extends AsyncQueue<PresenceDiff<M>> {
   /** The entries of the topic when the iterator was created. */

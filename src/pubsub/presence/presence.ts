@@ -7,11 +7,11 @@ import { getOrAdd } from '../../base/maps.ts'
 import { integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { until, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import type { HasPid } from '../../erlang/process/address.ts'
-import { termKey } from '../../erlang/term/equal.ts'
 import { Pid, type Term } from '../../erlang/term/index.ts'
 import { resolveTermOptions } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { checkTopic, firstDifference } from '../pubsub-options.ts'
+import { keyId, keyText } from './entry.ts'
 import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from './owners.ts'
 import {
   type CloseOptions,
@@ -26,7 +26,6 @@ import {
 import { type PresenceEvents, PresenceReports, type PresenceWatch } from './presence-reports.ts'
 import { type Meta, type Present, Views } from './present.ts'
 import { freshVersion, replicaKey } from './replicas.ts'
-import { StructGuard } from './struct-guard.ts'
 import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './tracker.ts'
 
 /**
@@ -51,7 +50,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   readonly #options: ResolvedPresenceOptions
   readonly #onClose: () => void
   readonly #terms: TermNormalizer
-  readonly #structs: StructGuard
   readonly #views: Views
   readonly #owners: Owners
   readonly #shards: readonly Shard[]
@@ -81,12 +79,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     this.#options = options
     this.#onClose = onClose
     this.#terms = new TermNormalizer(options.anyTerms, host.terms)
-    this.#structs = new StructGuard(host, () => {
-      for (const handle of this.#owners.all()) {
-        const meta = handle.entry && this.#terms.meta(handle.entry.meta as Meta, undefined)
-        if (this.#structs.filter(meta)) this.#update(handle, meta as Meta)
-      }
-    })
     this.#views = new Views(options.terms)
     this.#reports = new PresenceReports(
       this as EventEmitter as EventEmitter<PresenceEvents>,
@@ -111,7 +103,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
           options,
           clock,
           totalSize: () => this.size,
-          checking: () => this.#structs.checking,
         }
         return new Shard(number, setup, host, this.#reports.ofShard(number))
       })
@@ -145,7 +136,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
 
   /** @internal Called when a node joins the pub/sub. */
   nodeUp(name: string): void {
-    this.#structs.check(name)
     for (const { tracker } of this.#shards) tracker.nodeUp(name)
   }
 
@@ -189,7 +179,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
    * have the same key on a topic.
    *
    * @param key a string, a number or an atom; any term with `anyTerms`.
-   * @param meta a plain object or a Map of JSON values; of any terms with `anyTerms`. It is copied. `phx_ref` and
+   * @param meta a plain object or a Map of JSON values, dates and times; of any terms with `anyTerms`. It is copied. `phx_ref` and
    *   `phx_ref_prev` in it are replaced.
    * @throws OptionError, including when the process given as `pid` already has this key on the topic; EncodeError for
    *   values that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
@@ -201,9 +191,8 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
 
     const given = options.pid === undefined ? undefined : toPid(options.pid)
     const ownKey = this.#terms.key(key)
-    const keyId = termKey(ownKey)
     const { tracker } = this.#shardFor(topic)
-    if (given !== undefined && this.#findHandle(given, topic, keyId) !== undefined) {
+    if (given !== undefined && this.#findHandle(given, topic, keyId(ownKey)) !== undefined) {
       throw new OptionError('key', key, 'one that this process does not already have on this topic')
     }
     if (this.size >= this.#options.maxEntries) {
@@ -213,7 +202,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
       )
     }
 
-    const tracked = { topic, key: ownKey, meta: this.#toStored(meta as Meta, undefined) }
+    const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta as Meta, undefined) }
     return this.#reports.change(() => {
       const entry = tracker.track({ ...tracked, pid: given ?? this.#owners.create() })
       const handle = new PresenceHandle(entry, key, this.#handles)
@@ -229,21 +218,23 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return handles.length
   }
 
-  /** Returns the metadata of all entries on a topic by key: one item for each process that has the key. */
-  list(topic: string): Map<Term, M[]> {
+  /**
+   * Returns copies of the metadata on a topic: one item for each process that has a key. As in browsers, the keys are
+   * strings, so `42` is listed as `'42'`. {@link Presence.present} has the original keys.
+   */
+  list(topic: string): Map<string, M[]> {
     checkTopic(topic)
-    const keys = new Map<unknown, { readonly key: Term; readonly metas: M[] }>()
+    const keys = new Map<string, M[]>()
     for (const entry of this.#shardFor(topic).tracker.state.ofTopic(topic)) {
-      const existing = getOrAdd(keys, entry.keyId, () => ({ key: this.#views.of(entry.key), metas: [] }))
-      existing.metas.push(this.#views.meta(entry) as M)
+      getOrAdd(keys, keyText(entry.key), () => []).push(this.#views.meta(entry) as M)
     }
-    return new Map(Array.from(keys.values(), ({ key, metas }) => [key, metas]))
+    return keys
   }
 
-  /** Returns the metadata of a key on a topic: one item for each process that has the key. */
+  /** Returns copies of a key's metadata: one item for each process that has the key. `42` and `'42'` are the same key. */
   get(topic: string, key: Term): M[] {
     checkTopic(topic)
-    const entries = this.#shardFor(topic).tracker.state.ofKey(topic, termKey(key))
+    const entries = this.#shardFor(topic).tracker.state.ofKey(topic, keyId(key))
     return Array.from(entries, (entry) => this.#views.meta(entry) as M)
   }
 
@@ -302,20 +293,14 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   #update(handle: PresenceHandle, given: Meta | ((meta: Meta) => Meta)): boolean {
     const { entry } = handle
     if (entry === undefined || this.#closed) return false
-    const meta = typeof given === 'function' ? this.#views.callUpdate(entry, given) : given
+    const meta = typeof given === 'function' ? given(this.#views.meta(entry)) : given
     // The function may have untracked or updated the handle itself.
     if (handle.entry !== entry) return handle.entry !== undefined && this.#update(handle, meta)
-    const term = this.#toStored(meta, handle.ref)
+    const term = this.#terms.meta(meta, handle.ref)
     this.#reports.change(() => {
       handle.entry = this.#shardFor(handle.topic).tracker.update(entry, term)
     })
     return true
-  }
-
-  #toStored(meta: Meta, previous: string | undefined): Term {
-    const term = this.#terms.meta(meta, previous)
-    if (!this.#options.anyTerms) this.#structs.filter(term)
-    return term
   }
 
   #untrack(handles: readonly PresenceHandle[]): void {
@@ -331,9 +316,8 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     })
   }
 
-  #findHandle(pid: Pid, topic: string, keyId: unknown): PresenceHandle | undefined {
-    for (const handle of this.#owners.of(pid))
-      if (handle.topic === topic && handle.entry?.keyId === keyId) return handle
+  #findHandle(pid: Pid, topic: string, id: unknown): PresenceHandle | undefined {
+    for (const handle of this.#owners.of(pid)) if (handle.topic === topic && handle.entry?.keyId === id) return handle
     return undefined
   }
 

@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { encodeMarked, encodeTerm } from '../../erlang/term/encode.ts'
@@ -11,13 +10,14 @@ import {
   type EncodeOptions,
   isAtom,
   type Pid,
-  print,
   type Term,
 } from '../../erlang/term/index.ts'
+import { messageTemplate } from '../../erlang/term/message-copy.ts'
 import { isList } from '../../erlang/term/term.ts'
+import { fromTemplate, type Template } from '../../erlang/term/value-template.ts'
 import { broadcastTerm } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
-import type { Diff, Entry } from './entry.ts'
+import { type Diff, type Entry, keyText } from './entry.ts'
 import { replicaName } from './replicas.ts'
 
 /**
@@ -56,7 +56,7 @@ export function exactCopy(term: Term, options: EncodeOptions, keepsBytes = false
 /** Converts stored terms according to a presence's decode options. Each meta is converted once, on first read. */
 export class Views {
   readonly #terms: DecodeOptions
-  readonly #metas = new WeakMap<Entry, Meta>()
+  readonly #metas = new WeakMap<Entry, Template>()
 
   constructor(terms: DecodeOptions) {
     this.#terms = terms
@@ -67,26 +67,13 @@ export class Views {
     return { topic: topic as string, key: this.of(key), meta: this.meta(entry), pid, node: replicaName(replica) }
   }
 
-  /** Returns the same object each time. Treat it as immutable. */
+  /** Returns a new copy. */
   meta(entry: Entry): Meta {
-    return getOrAdd(this.#metas, entry, () => this.of(entry.meta) as Meta)
+    return fromTemplate(getOrAdd(this.#metas, entry, () => messageTemplate(this.of(entry.meta), this.#terms))) as Meta
   }
 
-  /**
-   * Calls `update` with an entry's meta. If it edits that object, diffs and queries still report the stored meta, unless
-   * the application had already edited the object before the call.
-   */
-  callUpdate(entry: Entry, update: (meta: Meta) => Meta): Meta {
-    const wasShared = this.#metas.has(entry)
-    const meta = this.meta(entry)
-    const stored = wasShared ? this.of(entry.meta) : undefined
-    const wasIntact = wasShared && isDeepStrictEqual(meta, stored)
-    try {
-      return update(meta)
-    } finally {
-      // Otherwise the object stays: the application may recognize it in the leave, or have added fields to it earlier.
-      if (!wasShared || (wasIntact && !isDeepStrictEqual(meta, stored))) this.#metas.delete(entry)
-    }
+  diff({ topic, joins, leaves }: TopicDiff): PresenceDiff {
+    return { topic, joins: joins.map((it) => this.present(it)), leaves: leaves.map((it) => this.present(it)) }
   }
 
   /** Returns the stored term itself if the options cannot represent it. Other nodes can store any term. */
@@ -164,14 +151,8 @@ export function presenceDiffBroadcast({ topic, joins, leaves }: PresenceDiff): T
 
 function metasByKey(present: readonly Present[]): Map<Term, { readonly metas: Meta[] }> {
   const keys = new Map<Term, { readonly metas: Meta[] }>()
-  for (const { key, meta } of present) getOrAdd(keys, keyText(key), () => ({ metas: [] })).metas.push(meta)
+  for (const { key, meta } of present) {
+    getOrAdd(keys, key instanceof Uint8Array ? key : keyText(key), () => ({ metas: [] })).metas.push(meta)
+  }
   return keys
-}
-
-/** The result of Elixir's `to_string`, or the printed term if `to_string` does not support it. */
-function keyText(key: Term): Term {
-  if (typeof key === 'string' || key instanceof Uint8Array) return key
-  if (typeof key === 'number' || typeof key === 'bigint' || typeof key === 'boolean') return String(key)
-  if (key === null) return ''
-  return isAtom(key) ? key.name : print(key)
 }

@@ -103,7 +103,7 @@ export class PresenceState {
     for (const entry of this.#topics.ofTopic(topic)) if (this.#isVisible(entry)) yield entry
   }
 
-  /** The visible entries of a key. @param keyId the result of `termKey` */
+  /** The visible entries of a key. @param keyId see `Entry.keyId` */
   *ofKey(topic: string, keyId: unknown): Generator<Entry, void, undefined> {
     for (const entry of this.#topics.ofKey(topic, keyId)) if (this.#isVisible(entry)) yield entry
   }

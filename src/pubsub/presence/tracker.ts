@@ -56,8 +56,6 @@ export interface TrackerSetup {
   readonly events: TrackerEvents
   /** The number of entries in all shards, which `maxEntries` limits. */
   totalSize(): number
-  /** A running check of this node's entries, which must not be sent until it finishes. */
-  checking?(): Promise<void> | undefined
 }
 
 /** Maximum transfer requests per node and broadcast period. A tracker normally sends one every two periods. */
@@ -242,9 +240,6 @@ export class Tracker {
     this.#requests.set(node, requests)
     if (requests > MAX_TRANSFERS_PER_PERIOD) return this.#reject('flood', node)
 
-    const checking = this.#setup.checking?.()
-    if (checking !== undefined) return void checking.then(() => this.#timer && this.#sendTransfer(request, node))
-
     const { ref, context } = request
     const { transport, replica: own } = this.#setup
     const shape = this.#shapes.get(node) ?? this.#broadcastShape()
@@ -282,7 +277,7 @@ export class Tracker {
 
   #broadcastChanges(): void {
     const { transport, replica, options } = this.#setup
-    if (this.#state.hasDelta && this.#setup.checking?.() === undefined) {
+    if (this.#state.hasDelta) {
       const delta = this.#state.takeDelta()
       transport.broadcast(heartbeat(replica, delta, this.#state.clocks, this.#broadcastShape()))
       this.#deltas.push(this.#state.peekDelta(), delta)

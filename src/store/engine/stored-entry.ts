@@ -10,9 +10,9 @@ import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 import { VERSION } from '../../erlang/term/tags.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
+import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from '../../erlang/term/value-template.ts'
 import { Writer } from '../../erlang/term/writer.ts'
 import type { Entry } from './engine.ts'
-import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from './value-template.ts'
 import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096

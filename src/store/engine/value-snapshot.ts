@@ -1,7 +1,7 @@
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
+import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from '../../erlang/term/value-template.ts'
 import { encodeValue } from './stored-entry.ts'
-import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from './value-template.ts'
 
 const NO_ATOMS = [] as const
 

@@ -272,7 +272,7 @@ it('an unencodable exit reason still terminates the linked processes', async () 
   const [self, other] = [await within(a.system), await within(b.system)]
   self.link(other.pid)
   await settled()
-  a.system.exit(self.pid, (() => 1) as unknown as Term)
+  a.system.find(self.pid)?.end((() => 1) as unknown as Term)
   await settled()
   expect(exitStatus(other)).toEqual(tuple(atom('unencodable_reason'), 'a function is not a valid term'))
 })

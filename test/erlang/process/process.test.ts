@@ -60,16 +60,6 @@ describe('a process', () => {
     expect(await Promise.all(seen)).toEqual(['first', 'second'])
   })
 
-  it('receives the same object that a local sender sent', async () => {
-    const { system } = one()
-    const message = tuple(atom('temperature'), 42)
-    const got = new Promise<Term>((resolve) => {
-      system.spawn(async (self) => resolve(await self.receive()), { name: 'sink' })
-    })
-    system.send('sink', message)
-    expect(await got).toBe(message)
-  })
-
   it('is considered dead as soon as it is killed', async () => {
     const { system } = one()
     const self = await within(system, { name: 'victim' })

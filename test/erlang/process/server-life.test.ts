@@ -173,8 +173,8 @@ describe('a reply that cannot be sent because of its caller', () => {
     // No peer can send this tag. It represents a tag that can be decoded but not encoded again.
     const tag = (() => 1) as unknown as Term
     const from = tuple(asker.pid, tag)
-    a.system.send(server, tuple(atom('$gen_call'), from, 'call'))
-    a.system.send(server, tuple(atom('system'), from, atom('get_state')))
+    a.system.find(server.pid)?.deliver(tuple(atom('$gen_call'), from, 'call'), 0)
+    a.system.find(server.pid)?.deliver(tuple(atom('system'), from, atom('get_state')), 0)
     expect(await asker.call(server.pid, 1)).toBe('reply')
 
     const remote = tuple(asker.pid, 'tag')

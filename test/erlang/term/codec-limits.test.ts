@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { TypeRegistry, withTypes } from '../../../src/erlang/term/type-registry.ts'
+import { NO_TEMPLATE, toTemplate } from '../../../src/erlang/term/value-template.ts'
 import { encodeValue, ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
-import { NO_TEMPLATE, toTemplate } from '../../../src/store/engine/value-template.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 
 it("delivers a map that `maps: 'object'` cannot represent, instead of closing the connection", async () => {

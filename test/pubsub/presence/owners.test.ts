@@ -43,7 +43,7 @@ it('monitors a process once, until its last entry is removed, and again for a la
   const { monitors, owners, track } = presenceOwners()
   const [first, second] = [track(USER, 'a'), track(USER, 'b')]
   owners.delete(first)
-  expect([monitors.size, owners.all()]).toEqual([1, [second]])
+  expect([monitors.size, [...owners.of(second.pid)]]).toEqual([1, [second]])
   owners.delete(second)
   expect(monitors.size).toBe(0)
 
@@ -56,7 +56,7 @@ it('reports the current entries of a process that exits, and forgets that proces
   const [removed, kept] = [track(USER, 'a'), track(USER, 'b')]
   owners.delete(removed)
   exitMonitored()
-  expect([ended.mock.calls, owners.all()]).toEqual([[[[kept]]], []])
+  expect([ended.mock.calls, [...owners.of(kept.pid)]]).toEqual([[[[kept]]], []])
 })
 
 it("stops a handle's own process when the entry is removed", () => {
@@ -69,7 +69,11 @@ it('closes every handle and stops its processes when it is closed', () => {
   const { owners, processes, track } = presenceOwners()
   const handles = [track(USER, 'a'), track(owners.create(), 'b')]
   owners.close()
-  expect([handles.map(({ closed }) => closed), processes.size, owners.all()]).toEqual([[true, true], 0, []])
+  expect([
+    handles.map(({ closed }) => closed),
+    processes.size,
+    handles.flatMap(({ pid }) => [...owners.of(pid)]),
+  ]).toEqual([[true, true], 0, []])
 })
 
 it("gives metadata a new phx_ref, and drops the application's own refs and undefined values", () => {

@@ -13,7 +13,7 @@ function presenceReports(chosen: Partial<ResolvedPresenceOptions> = {}) {
   const warn = vi.fn()
   const host = { node: { serviceHost: { logger: { warn }, limits: { mailboxBytes: 1_000_000 } } } }
   const options = { name: 'main', poolSize: 1, broadcastDiffs: false, ...chosen } as ResolvedPresenceOptions
-  const views = { present: (entry: Entry) => entry } as unknown as Views
+  const views = { present: (entry: Entry) => entry, diff: (diff: Diff) => diff } as unknown as Views
   const reports = new PresenceReports(emitter, options, host as unknown as PresenceHost, views)
   const shard = reports.ofShard(0)
   return { emitter, join: (key: string) => shard.changed(joinOf(key)), reports, shard, warn }

@@ -54,6 +54,28 @@ describeEngines('a presence', (on) => {
     })
   })
 
+  it('gives every query, listener and watch its own copy', async () => {
+    const spoil = (meta: Meta | undefined) => (meta as { roles: string[] }).roles.push('admin')
+    presence.on('join', ({ meta }) => spoil(meta))
+    const watches = [presence.watch('room'), presence.watch('room')]
+    const handle = presence.track('room', 'ada', { roles: [] })
+    const reads = [
+      () => handle.meta,
+      () => presence.get('room', 'ada')[0],
+      () => presence.list('room').get('ada')?.[0],
+      () => presence.present('room')[0]?.meta,
+    ]
+    for (const read of [...reads, ...reads]) expect(spoil(read())).toBe(1)
+    for (const watch of watches) expect(spoil((await watch.next()).value.joins[0].meta)).toBe(1)
+  })
+
+  it('finds and lists a key by its text', () => {
+    for (const key of [42, '42', 42n, atom('42')]) presence.track('room', key)
+    expect([presence.get('room', '42').length, presence.get('room', 42).length]).toEqual([4, 4])
+    expect([...presence.list('room').keys()]).toEqual(['42'])
+    expect(presence.present('room')[0]?.key).toBe(42)
+  })
+
   it('keeps the metadata if an update edits it and then throws', () => {
     const handle = presence.track('room', 'ann', { status: 'online' })
     const edit = (meta: Meta): never => {
@@ -201,7 +223,7 @@ describeEngines('a presence', (on) => {
 
   it('can be watched for each topic', async () => {
     presence.track('room', 'early')
-    const watch = presence.watch('room', { capacity: 2 })
+    const watch = presence.watch('room', { capacity: 3 })
     expect(watch.present.map(({ key }) => key)).toEqual(['early'])
     const handle = presence.track('room', 'ann')
     presence.track('other', 'bob')
@@ -209,7 +231,7 @@ describeEngines('a presence', (on) => {
     handle.update({ n: 1 })
     handle.untrack()
     presence.track('room', 'cid')
-    expect(watch.dropped).toBe(1)
+    expect((await watch.next()).value).toMatchObject({ joins: [{ key: 'ann' }], leaves: [{ key: 'ann' }] })
     expect((await watch.next()).value).toMatchObject({ joins: [], leaves: [{ key: 'ann' }] })
     const controller = new AbortController()
     const aborted = presence.watch('room', { signal: controller.signal })
@@ -313,7 +335,7 @@ describeEngines('a presence', (on) => {
     expect(bare(meta)).toStrictEqual({ b: [null, {}] })
   })
 
-  it('accepts calendar structs as a channel does, and also keeps NaN and other structs', () => {
+  it('accepts calendar structs as a channel does, and other structs only with anyTerms', () => {
     const careful = pubsub.presence({ name: 'json' })
     const time = {
       __struct__: atom('Elixir.Time'),
@@ -329,14 +351,14 @@ describeEngines('a presence', (on) => {
     const safe = [time, { nil: 1, true: 2 }, new Date(0)] as Term
     broadcast(safe)
     careful.track('room', 'k', { safe })
-    for (const value of [
-      Number.NaN,
-      { __struct__: atom('Elixir.Decimal'), sign: 1, coef: 1, exp: 0 },
-      { __struct__: true },
-    ]) {
+    const handle = careful.track('room', 'k', { value: Number.NaN })
+    for (const value of [{ __struct__: atom('Elixir.Decimal'), sign: 1, coef: 1, exp: 0 }, { __struct__: true }]) {
       expect(() => broadcast(value)).toThrow(/\.value/)
-      expect(bare(careful.track('room', 'k', { value }).meta)).toEqual({ value })
+      expect(() => careful.track('room', 'k', { value })).toThrow(/meta\.value.*anyTerms|anyTerms.*meta\.value/)
+      expect(() => handle.update(value)).toThrow(/struct/)
+      expect(bare(presence.track('room', 'k', { value }).meta)).toEqual({ value })
     }
+    expect(bare(handle.meta)).toEqual({ value: Number.NaN })
     expect(() => broadcast({ ...time, calendar: null })).toThrow(/\.value/)
   })
 

@@ -2,8 +2,9 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
 import { Callbacks, emit, warnAboutUnknownEvents } from '../../../base/events.ts'
+import type { Limits } from '../../../base/limits.ts'
 import { getOrAdd } from '../../../base/maps.ts'
-import { integer, rejectUnknownOptions, withDefaults } from '../../../base/options.ts'
+import { integer, rejectUnknownOptions } from '../../../base/options.ts'
 import { AsyncQueue } from '../../../base/queue.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
 import type { Link } from '../../link/link.ts'
@@ -69,16 +70,18 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   readonly #monitors = new Map<unknown, Callbacks<[PgEvent]>>()
   readonly #messages = new ReferenceMap<() => void>()
   readonly #queues = new Set<{ close(): void }>()
+  readonly #limits: Limits
   readonly #onClosed: () => void
   /** Events waiting to be emitted. If a listener makes a change, its event is queued behind the earlier ones. */
   #events: PgEvent[] = []
   #emitting = false
 
   /** Use `node.pg`. */
-  constructor(name: string, server: ScopeServer, onClosed: () => void) {
+  constructor(name: string, server: ScopeServer, limits: Limits, onClosed: () => void) {
     super()
     warnAboutUnknownEvents<PgScopeEvents>(this, 'a pg scope', { join: 1, leave: 1, close: 1 })
     this.name = name
+    this.#limits = limits
     this.#onClosed = onClosed
     this.#server = server
     server.events = {
@@ -261,7 +264,7 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
       this.#queues.delete(queue)
     }
 
-    const queue = new AsyncQueue<PgEvent>(withDefaults(options, { capacity: 10_000, onClose }))
+    const queue = new AsyncQueue<PgEvent>({ ...options, limits: this.#limits, onClose })
     if (!queue.closed) {
       end = this.#listen(key, (event) => queue.push(event))
       this.#queues.add(queue)
@@ -340,10 +343,7 @@ function subterms(term: Term): readonly Term[] {
 export interface PgMonitorOptions {
   /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
-  /**
-   * How many events are buffered for a slow reader. Beyond that the oldest is dropped, see {@link PgMonitor.dropped}.
-   * Default 10,000.
-   */
+  /** The most events that are buffered for a slow reader. Default: as many as fit into `limits.mailboxBytes`. */
   readonly capacity?: number | undefined
 }
 
@@ -353,10 +353,7 @@ export interface PgMessageOptions {
   readonly to: Pid
 }
 
-/**
- * The changes in one group, as an async iterator. If `dropped` is above 0, events are missing: read the `members` of
- * the scope again.
- */
+/** The changes in one group, as an async iterator. It throws `ERR_LIMIT` if its reader falls too far behind. */
 export interface PgMonitor extends AsyncQueue<PgEvent> {
   /** The members when the monitor was created. The events are the changes since then. */
   readonly members: readonly Pid[]
@@ -409,7 +406,7 @@ export class PgScopeRegistry implements NodeService {
     const known = this.#open.get(name)
     if (known !== undefined) return known.scope
     const server = new ScopeServer(name, this.#core, this.#filter, this.#finder, (link) => this.#mayBeBooting(link))
-    const scope = new PgScope(name.name, server, () => this.#open.delete(name))
+    const scope = new PgScope(name.name, server, this.#core.options.limits, () => this.#open.delete(name))
     this.#open.set(name, { scope, server })
     return scope
   }

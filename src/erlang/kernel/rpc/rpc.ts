@@ -21,6 +21,7 @@ import {
   type Term,
   tuple,
 } from '../../term/index.ts'
+import { copyMessage } from '../../term/message-copy.ts'
 import { TERM_OPTIONS } from '../../term/term.ts'
 import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
@@ -151,7 +152,9 @@ export class Rpc implements NodeService {
 
     if (rpcRequest.peer === this.#core.self) {
       pending.try(() => {
-        pending.abandon = this.#runner.call(this.#toLocalCall(rpcRequest, trace), (outcome) => pending.settle(outcome))
+        pending.abandon = this.#runner.call(this.#toLocalCall(rpcRequest, trace), (outcome) =>
+          pending.try(() => pending.settle(outcome.kind === 'return' ? this.#copy(outcome) : outcome)),
+        )
       })
     } else {
       const payload = [undefined, rpcRequest.module, rpcRequest.name, rpcRequest.args] as const
@@ -380,7 +383,11 @@ export class Rpc implements NodeService {
   /** Describes a call that this node makes to itself. */
   #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): RpcInvocation {
     const { processes, self } = this.#core
-    return { caller: self.name, from: processes.pid, module, name, args, carrier: trace?.carrier }
+    return { caller: self.name, from: processes.pid, module, name, args: this.#copy(args), carrier: trace?.carrier }
+  }
+
+  #copy<Value extends Term>(value: Value): Value {
+    return copyMessage(value, this.#core.options.terms) as Value
   }
 
   /** Applies the link's queue limit to requests, as for messages. */

@@ -12,7 +12,7 @@ import { LocalProcess, makeProcess } from '../local-process.ts'
 import { LocalServer } from '../local-server.ts'
 import type { ProcessBody } from '../process.ts'
 import { reasonText } from '../reason-text.ts'
-import { sendExit } from '../send.ts'
+import { LocalMessage, sendExit } from '../send.ts'
 import { whenExited } from '../watchers.ts'
 import { ChildError } from './child-error.ts'
 import { Child, Children } from './children.ts'
@@ -24,10 +24,11 @@ import { ResourceServer } from './resource.ts'
  * An operation for a supervisor to run. The local {@link Supervisor} object sends commands as calls, so that they are
  * handled in order. The supervisor also sends commands to itself as plain messages.
  */
-export class SupervisorCommand {
+export class SupervisorCommand extends LocalMessage {
   readonly run: (supervisor: SupervisorServer) => Promise<void>
 
   constructor(run: (supervisor: SupervisorServer) => Promise<void>) {
+    super()
     this.run = run
   }
 }

@@ -358,7 +358,7 @@ describe('a monitor', () => {
     const abort = new AbortController()
     const monitor = scope.monitor('g', { signal: abort.signal, capacity: 2 })
     for (let time = 0; time < 5; time++) scope.join('g', pid)
-    expect([monitor.length, monitor.dropped]).toEqual([2, 3])
+    expect([monitor.length, monitor.closed]).toEqual([2, true])
     abort.abort()
     expect(await all(monitor)).toEqual([])
     expect(await all(scope.monitorScope({ signal: abort.signal }))).toEqual([])

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { noteRecord, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'
-import { fromTemplate, NO_TEMPLATE, toTemplate } from '../../../src/store/engine/value-template.ts'
+import { fromTemplate, NO_TEMPLATE, toTemplate } from '../../../src/erlang/term/value-template.ts'
 import { seed } from '../../support/seed.ts'
 
 const OK = atom('ok')

@@ -1,12 +1,13 @@
-// Every reader of a stored value gets its own copy. Copying from a template is several times faster than decoding again,
-// because the strings are shared, and the template knows where the nested objects are. `bench/store/copies.mjs` measures it.
-import { isAtom } from '../../erlang/term/atom.ts'
-import { copyRecordMeta, recordMeta } from '../../erlang/term/ecto-records.ts'
-import { Pid, Port, Reference } from '../../erlang/term/identifiers.ts'
-import { type Term, Tuple } from '../../erlang/term/term.ts'
+// Every reader of a stored value or a message gets its own copy. Copying from a template is several times faster than
+// decoding again, because the strings are shared, and the template knows where the nested objects are.
+// `bench/store/copies.mjs` measures it.
+import { isAtom } from './atom.ts'
+import { copyRecordMeta, recordMeta } from './ecto-records.ts'
+import { Pid, Port, Reference } from './identifiers.ts'
+import { type Term, Tuple } from './term.ts'
 
 /** Deeper values are decoded for each read, so that copying cannot overflow the stack. */
-const MAX_DEPTH = 64
+export const MAX_DEPTH = 64
 /** V8 may keep an object with more keys as a hash table, which is ten times slower to spread. */
 const MAX_COMPACT_KEYS = 16
 /** Above this, filling a new hash table is faster than any spread. */
@@ -20,18 +21,25 @@ export const NO_TEMPLATE = Symbol('no template')
 /** An immutable value stands for itself. */
 export type Template = Term | ObjectTemplate
 
-/** Returns a template that shares no mutable part with a decoded value. */
-export function toTemplate(value: unknown, depth = 0): Template | typeof NO_TEMPLATE {
-  if (typeof value !== 'object' || value === null) return typeof value === 'function' ? NO_TEMPLATE : (value as Term)
-  if (depth === MAX_DEPTH) return NO_TEMPLATE
+/** Returns the template for a part that is not plain data. */
+type Fallback = (part: unknown, depth: number) => Template | typeof NO_TEMPLATE
+
+const giveUp: Fallback = () => NO_TEMPLATE
+
+/** Returns a template that shares no mutable part with a value. */
+export function toTemplate(value: unknown, depth = 0, other = giveUp): Template | typeof NO_TEMPLATE {
+  if (typeof value === 'function' || typeof value === 'symbol') return other(value, depth)
+  if (typeof value !== 'object' || value === null) return value as Term
+  if (depth >= MAX_DEPTH) return other(value, depth)
 
   const prototype = Object.getPrototypeOf(value)
-  if (prototype === Object.prototype) return fieldsTemplate(value, depth)
-  if (prototype === Array.prototype || prototype === Tuple.prototype) return listTemplate(value as unknown[], depth)
+  if (prototype === Object.prototype) return fieldsTemplate(value, depth, other)
+  if (prototype === Array.prototype || prototype === Tuple.prototype)
+    return listTemplate(value as unknown[], depth, other)
   if (prototype === Date.prototype) return new DateTemplate((value as Date).getTime())
   return isAtom(value) || value instanceof Pid || value instanceof Reference || value instanceof Port
     ? value
-    : NO_TEMPLATE
+    : other(value, depth)
 }
 
 /** Returns a new copy of a template's value. */
@@ -39,7 +47,7 @@ export function fromTemplate(template: Template): Term {
   return template instanceof ObjectTemplate ? (template.copy() as Term) : template
 }
 
-abstract class ObjectTemplate {
+export abstract class ObjectTemplate {
   abstract copy(): object
 }
 
@@ -69,10 +77,18 @@ class ListTemplate extends ObjectTemplate {
   }
 
   copy(): unknown[] {
-    const items = this.#items.slice()
+    const items = shallowCopy(this.#items)
     for (const index of this.#nested) items[index] = (items[index] as ObjectTemplate).copy()
     return items
   }
+}
+
+/** V8's `slice` has no fast path for a subclass. */
+function shallowCopy(list: readonly unknown[]): unknown[] {
+  if (Object.getPrototypeOf(list) !== Tuple.prototype) return list.slice()
+  const copy: unknown[] = new Tuple(list.length)
+  for (let i = 0; i < list.length; i++) copy[i] = list[i]
+  return copy
 }
 
 class FieldsTemplate extends ObjectTemplate {
@@ -97,16 +113,16 @@ class FieldsTemplate extends ObjectTemplate {
 /** An object with many keys. */
 class TableTemplate extends ObjectTemplate {
   readonly #keys: readonly string[]
-  readonly #values: ListTemplate
+  readonly #values: ObjectTemplate
 
-  constructor(keys: readonly string[], values: ListTemplate) {
+  constructor(keys: readonly string[], values: ObjectTemplate) {
     super()
     this.#keys = keys
     this.#values = values
   }
 
   copy(): object {
-    const [keys, values] = [this.#keys, this.#values.copy()]
+    const [keys, values] = [this.#keys, this.#values.copy() as unknown[]]
     // Without a prototype, an object starts as a hash table, and `__proto__` is an ordinary key.
     const table: Record<string, unknown> = Object.create(null)
     for (let i = 0; i < keys.length; i++) table[keys[i] as string] = values[i]
@@ -114,11 +130,14 @@ class TableTemplate extends ObjectTemplate {
   }
 }
 
-function listTemplate(list: readonly unknown[], depth: number): ListTemplate | typeof NO_TEMPLATE {
-  const items = list.slice()
+function listTemplate(list: readonly unknown[], depth: number, other: Fallback): Template | typeof NO_TEMPLATE {
+  // Checked first, because copying a sparse array visits every hole.
+  for (let i = 0; i < list.length; i++) if (list[i] === undefined && !(i in list)) return other(list, depth)
+
+  const items = shallowCopy(list)
   let nested: number[] | undefined
   for (let index = 0; index < items.length; index++) {
-    const template = toTemplate(items[index], depth + 1)
+    const template = toTemplate(items[index], depth + 1, other)
     if (template === NO_TEMPLATE) return template
     if (!(template instanceof ObjectTemplate)) continue
     items[index] = template
@@ -128,18 +147,18 @@ function listTemplate(list: readonly unknown[], depth: number): ListTemplate | t
   return new ListTemplate(items, nested ?? NO_KEYS)
 }
 
-function fieldsTemplate(object: object, depth: number): ObjectTemplate | typeof NO_TEMPLATE {
+function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectTemplate | typeof NO_TEMPLATE {
   const keys = Object.keys(object)
   if (keys.length > MAX_SPREAD_KEYS && recordMeta(object) === undefined) {
-    const values = listTemplate(Object.values(object), depth)
-    return values === NO_TEMPLATE ? values : new TableTemplate(keys, values)
+    const values = listTemplate(Object.values(object), depth, other)
+    return values === NO_TEMPLATE ? values : new TableTemplate(keys, values as ObjectTemplate)
   }
 
   const fields: Record<string, unknown> =
     keys.length > MAX_COMPACT_KEYS ? copyRecordMeta(object, Object.fromEntries(Object.entries(object))) : { ...object }
   let nested: string[] | undefined
   for (const key of keys) {
-    const template = toTemplate(fields[key], depth + 1)
+    const template = toTemplate(fields[key], depth + 1, other)
     if (template === NO_TEMPLATE) return template
     if (!(template instanceof ObjectTemplate)) continue
     fields[key] = template
