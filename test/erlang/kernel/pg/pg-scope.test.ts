@@ -351,14 +351,16 @@ describe('a monitor', () => {
     expect(await all(whole)).toEqual([first, joined, ...rest, left])
   })
 
-  it('stops when its signal aborts, and buffers no more events than its capacity', async () => {
+  it('stops when its signal aborts, and throws if its capacity is exceeded', async () => {
     const node = await cluster.start('a')
     const scope = node.pg()
     const pid = node.spawn(idle)
     const abort = new AbortController()
-    const monitor = scope.monitor('g', { signal: abort.signal, capacity: 2 })
+    const monitor = scope.monitor('g', { signal: abort.signal })
+    const small = scope.monitor('g', { capacity: 2 })
     for (let time = 0; time < 5; time++) scope.join('g', pid)
-    expect([monitor.length, monitor.closed]).toEqual([2, true])
+    expect(small.length).toBe(2)
+    await expect(all(small)).rejects.toMatchObject({ code: 'ERR_LIMIT' })
     abort.abort()
     expect(await all(monitor)).toEqual([])
     expect(await all(scope.monitorScope({ signal: abort.signal }))).toEqual([])
