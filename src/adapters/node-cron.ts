@@ -59,6 +59,7 @@ export function createRunCoordinator(
     }
   }
 
+  // node-cron never calls this if a run's child process is killed, so `leave()` waits for that run until the deadline.
   function onComplete(run: string): void {
     if (runs.includes(run)) runs.splice(runs.indexOf(run), 1)
   }

@@ -50,6 +50,7 @@ export class NodeServices {
     const finder: NodeFinder = {
       canMonitor: async (peer) => {
         if (core.peers.find(peer)?.ours !== false) return false
+        // OTP 25.0 has no group monitors, and its scope would crash on a request for one.
         const asked = ask(peer, 'function_exported', [atom('pg'), atom('monitor_scope'), 1], PROBE_TIMEOUT_MS)
         return (await asked.catch(() => false)) === true
       },

@@ -43,7 +43,10 @@ export type WorkKind =
   | 'step'
   /** Incoming calls that are running or cleaning up, busy GenServers and `global` transactions. */
   | 'call'
-  /** The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these. */
+  /**
+   * The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these.
+   * Other nodes' pub/subs report `nodedown` only once the subscriptions have stopped.
+   */
   | 'accepted-call'
   /** Incoming calls from before the grace period, other than streams. They may still request a lock with a `gracePeriod`. */
   | 'earlier-call'

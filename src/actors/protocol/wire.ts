@@ -11,6 +11,13 @@
 //   interrupted                 like `again`, but the method has run, and its change may have been committed
 //   {declined, Code, Message}   another host may be able to run the call
 //   {rejected, Code, Message}   no host can run the call
+//
+// Hosts join these groups in the `tsunagi_actor_hosts` scope of `pg`:
+//
+//   one group per class              the host runs that class
+//   {since, UnixMs}                  when the host started, by its own clock
+//   {grace_period}                   the host waits for background work before it leaves
+//   {task, Class, Name, IsDefined}   whether the host's code defines a task that it has met
 import { describe, type ErrorCode, OptionError } from '../../base/errors.ts'
 import { REJECTED } from '../../calls/protocol/wire.ts'
 import { atom, type Term, tuple } from '../../erlang/term/index.ts'

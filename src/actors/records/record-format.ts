@@ -8,6 +8,10 @@
 //                    `Deletions` is positive if the actor has been deleted. For its merges, 1.x stored more in the two
 //                    fields after the storage ID, and in a further one.
 //   alarm:Class:Id   When the alarm is due, in milliseconds since 1970. Hosts watch these keys instead of every record.
+//
+// `Format` is 2 if the record has a `StorageId`, and otherwise 1. Hosts reject other formats. `Owner` is nil, or names the
+// host's lock, `actor host OWNER` (see `host/host-lock.ts`). `[]` stands for the initial state. A record without a state,
+// an alarm or storage expires after 10 minutes.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../../base/errors.ts'
 import { asBuffer } from '../../base/layout.ts'

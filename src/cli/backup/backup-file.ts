@@ -1,8 +1,11 @@
-// A backup file is JSON Lines in UTF-8, with LF line endings. See `docs/internals/formats.md`.
+// A backup file is JSON Lines in UTF-8, with LF line endings. A reader rejects a higher `version`.
 //
 //   {"format":"tsunagi-store","version":1,"store":…,"engine":…,"exportedAt":…,"fence":…}
 //   {"key":…,"value":…,"staleAt":…,"expiresAt":…}     once per entry
 //   {"entries":…,"sha256":…}                          the checksum covers all preceding bytes
+//
+// A `key` includes its namespace or service prefix, and a `value` is the External Term Format in Base64. `staleAt` and
+// `expiresAt` are optional, in milliseconds since 1970. `fence` is the highest fencing token, and `entries` is a count.
 //
 // Editors and Git add byte order marks, CRs and blank lines. A reader drops all whitespace around a record before it
 // computes the checksum, so such a file is still verified.

@@ -149,7 +149,17 @@ export function flagNames(flags: bigint): string[] {
 
 const FLAG_NAMES: ReadonlyMap<bigint, string> = new Map(Object.entries(DFLAG).map(([name, flag]) => [flag, name]))
 
-/** Extensions of the distribution protocol, which a Tsunagi node lists in its hello. BEAM nodes list none. */
+/**
+ * Extensions of the distribution protocol, which a Tsunagi node lists in its hello. BEAM nodes list none. The same list
+ * also carries facts about the sender:
+ *
+ *     introduced                 it has three other peers that report it, so the receiver need not
+ *     largest-message:BYTES      its message size limit
+ *     program:AGE:NAME           it was named automatically, AGE ms ago, and will not return after a crash
+ *     process:SYSTEM:PID:START   lets a peer on the same system check whether the process has exited
+ *     thread:ID                  the kernel's id of its worker thread, so that a peer in the process can check that too
+ *     time:SECONDS               its Unix time. A receiver that is over a minute behind logs a warning
+ */
 export const FEATURES: readonly string[] = [
   // Calls in one signal: control message 200.
   'call',

@@ -72,6 +72,8 @@ export function gracefulPermdown(replica: ReplicaKey): Term {
  *     {pub, transfer_ack, Ref, {Name, Vsn}, Delta | {State, Values}}
  *     {pub, graceful_permdown, {Name, Vsn}}
  *
+ * They are broadcast on `phx_presence:<name>_shard<N>`, where `N` is `erlang:phash2(Topic, PoolSize)`.
+ *
  * Source: `Phoenix.Tracker.Shard`, identical in phoenix_pubsub 2.0 to 2.2.
  */
 export function readMessage(message: Term, maxItems: number): TrackerMessage | undefined {

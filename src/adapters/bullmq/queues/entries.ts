@@ -8,7 +8,7 @@ export type EntryKind =
   | 'data'
   /** The fields that changed when a worker took a job. Name: the job's id. */
   | 'active'
-  /** A chunk of a job's log rows. Names: the job's id, the chunk number. */
+  /** The number of a job's first log row in a chunk, and up to 32 rows. Names: the job's id, the chunk number. */
   | 'log'
   /** A {@link Child}. Names: the parent's id, the child's key. */
   | 'child'
@@ -18,9 +18,9 @@ export type EntryKind =
   | 'scheduler'
   /** A batch of events. Name: the batch number. */
   | 'events'
-  /** The rate limit. */
+  /** The number of jobs started in the current rate limit window, and when the window ends. */
   | 'limiter'
-  /** Everything else about the queue. */
+  /** Everything else about the queue: its settings, its metrics and its highest reserved id. */
   | 'queue'
   /** Written only by 1.x, for its merges. This entry belongs to no queue. */
   | 'server'
@@ -35,7 +35,8 @@ export function isName(text: string): boolean {
 }
 
 /**
- * Builds a key such as `job 10:bull:mails2:17` for job 17. Names are arbitrary, so each is prefixed with its length.
+ * Builds a key such as `job 10:bull:mails2:17` for job 17. Names are arbitrary, so each is prefixed with its UTF-16
+ * length.
  */
 export function entryKey(kind: EntryKind, ...names: readonly string[]): string {
   return `${kind} ${names.map((name) => `${name.length}:${name}`).join('')}`

@@ -12,7 +12,10 @@ export const LIST_NAMES = [
 ] as const
 export type ListName = (typeof LIST_NAMES)[number]
 
-/** A job as held in memory and in the store. Optional fields are omitted while they are zero or empty. */
+/**
+ * A job as held in memory and in the store. Optional fields are omitted while they are zero or empty. 1.x also stored
+ * `origin` and `reruns`, which are ignored.
+ */
 export interface Job {
   readonly id: string
   readonly name: string

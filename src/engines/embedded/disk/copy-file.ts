@@ -21,6 +21,7 @@ export interface CopyRecord {
   readonly heir?: string | undefined
   /** The tables and logs are being deleted, and must not be read. */
   readonly isDiscarded?: boolean | undefined
+  /** In a default directory, `SALT:HMAC` of a configured cookie, with SHA-256. */
   readonly cookie?: CookieHash | undefined
 }
 

@@ -15,7 +15,8 @@ const NOBODY = Number.NEGATIVE_INFINITY
  * is a quorum once the other has provably ended. Raft needs only that any two quorums of a set intersect. A pair's two
  * single quorums never both occur, because each requires its incarnation to outlive the other. That argument fails for a
  * process that has restarted from the same directory, so such a process needs a majority. It also fails for larger sets:
- * if `a` ends, `b` may know that while `c` and `a`'s next process are a majority.
+ * if `a` ends, `b` may know that while `c` and `a`'s next process are a majority. Nor can a tie-breaker be added: one voter
+ * could continue by the tie-breaker and end, and the other would then continue without its writes.
  */
 export class Voters {
   configuration: Configuration | undefined
