@@ -1,7 +1,9 @@
-import { execFile } from 'node:child_process'
-import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFile, execFileSync } from 'node:child_process'
+import { mkdirSync, renameSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { type Block, top } from './pages.ts'
+
+const compiler = join(top, 'node_modules/typescript/bin/tsc')
 
 /** One line of a generated program, and its location in the docs. */
 interface Line {
@@ -11,8 +13,11 @@ interface Line {
   readonly untyped?: boolean
 }
 
-/** Errors that JavaScript cannot avoid: implicit `any` types, values of type `unknown`, and a missing `override`. */
-const UNTYPED = /^TS70(05|06|31|34):|^TS4114:|'unknown'/
+/**
+ * Errors that JavaScript cannot avoid: implicit `any` types, values of type `unknown`, a missing `override`, and BullMQ's
+ * refusal of the undefined fields that its own job schedulers have.
+ */
+const UNTYPED = /^TS70(05|06|31|34):|^TS4114:|'unknown'|^TS2379:.*RepeatOptions/
 
 /**
  * Joins a page's blocks into one program, in reading order. Each block sees the names declared above it, and may shadow
@@ -113,24 +118,26 @@ export class Programs {
       symlinkSync(join(top, 'node_modules', name), join(folder, 'node_modules', name))
     }
     writeFileSync(join(folder, 'package.json'), '{ "type": "module" }')
+
+    // The pages must compile under the configuration that a new project gets.
+    execFileSync(process.execPath, [compiler, '--init'], { cwd: folder })
+    renameSync(join(folder, 'tsconfig.json'), join(folder, 'initial.json'))
     const compilerOptions = {
+      // The examples also run on Node.js 20, which has no `using`. The libraries are those of the initial target.
       target: 'es2023',
-      lib: ['es2023', 'esnext.disposable'],
-      module: 'nodenext',
-      moduleDetection: 'force',
-      types: ['node'],
-      strict: true,
-      noUncheckedIndexedAccess: true,
+      lib: ['esnext', 'dom'],
       noImplicitOverride: true,
       // Pages continue after statements that exit the process, so allow unreachable code.
       allowUnreachableCode: true,
       allowUnusedLabels: true,
-      skipLibCheck: true,
       experimentalDecorators: true,
       rootDir: '.',
       outDir: 'out',
     }
-    writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, include: ['**/*.mts'] }))
+    writeFileSync(
+      join(folder, 'tsconfig.json'),
+      JSON.stringify({ extends: './initial.json', compilerOptions, include: ['**/*.mts'] }),
+    )
   }
 
   /** Adds a module, given its name without an extension. */
@@ -156,7 +163,6 @@ export class Programs {
 
   /** Returns the compiler's diagnostics, by page and line. */
   async errors(): Promise<string[]> {
-    const compiler = join(top, 'node_modules/typescript/bin/tsc')
     const output = await new Promise<string>((resolve) => {
       execFile(
         process.execPath,
