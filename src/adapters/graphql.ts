@@ -48,12 +48,13 @@ export class TsunagiPubSub extends PubSubEngine {
    * @param node returned by `startNode`, with or without `await`
    * @throws like `node.pubsub`
    */
-  constructor(node: TsunagiNode | Promise<TsunagiNode>, { name = 'graphql', ...options }: TsunagiPubSubOptions = {}) {
+  constructor(node: TsunagiNode | Promise<TsunagiNode>, options: TsunagiPubSubOptions = {}) {
     super()
+    const { name, ...own } = withDefaults(options, { name: 'graphql', binaries: 'string' })
     this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
     this.#opened = withNode(node, (node) => ({
       node,
-      pubsub: node.pubsub(name, withDefaults(options, { binaries: 'string' })),
+      pubsub: node.pubsub(name, own),
       discovered: node.discovered(),
     }))
   }

@@ -11,6 +11,15 @@ import { bindContext } from '../base/async-context.ts'
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
+import {
+  boolean,
+  type Check,
+  engine as checkEngine,
+  duration,
+  instance,
+  resolveOptions,
+  string,
+} from '../base/options.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
@@ -50,6 +59,18 @@ export interface TsunagiServerOptions<Node = TsunagiNode> extends TsunagiClientO
   /** How long `close` waits for in-flight handlers, in milliseconds. Default 10,000. */
   readonly gracePeriod?: number | undefined
 }
+
+const withMethod =
+  (method: string): Check<object> =>
+  (value, option) =>
+    instance(value, option, `an object with ${method}()`, (it) => method in it)
+const CLIENT_RULES = {
+  name: [string],
+  engine: [checkEngine],
+  serializer: [withMethod('serialize')],
+  deserializer: [withMethod('deserialize')],
+} as const
+const SERVER_RULES = { ...CLIENT_RULES, gracefulShutdown: [boolean], gracePeriod: [duration] } as const
 
 /** Transport ID that restricts a handler to {@link TsunagiServer}: `@MessagePattern('sum', TSUNAGI)`. */
 export const TSUNAGI: unique symbol = Symbol.for('tsunagi')
@@ -96,6 +117,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   /** @throws OptionError */
   constructor(options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>) {
     super()
+    resolveOptions(options, '{ node }', SERVER_RULES, '', ['node'])
     this.#options = options
     this.#started = withNode(options.node, (node) => node)
     this.initializeSerializer(options as never)
@@ -194,6 +216,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   /** @throws OptionError */
   constructor(options: TsunagiClientOptions<TsunagiNode | Promise<TsunagiNode>>) {
     super()
+    resolveOptions(options, '{ node }', CLIENT_RULES, '', ['node'])
     this.#options = options
     this.#started = withNode(options.node, (node) => node)
     this.initializeSerializer(options as never)

@@ -41,8 +41,9 @@ export class TsunagiRateLimitStore {
    * @param options `name` is `rate-limit` by default
    * @throws like `node.store`
    */
-  constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix, ...options }: TsunagiRateLimitOptions = {}) {
-    this.#counters = new CounterStore(node, withDefaults(options, { name: 'rate-limit' }))
+  constructor(node: TsunagiNode | Promise<TsunagiNode>, options: TsunagiRateLimitOptions = {}) {
+    const { prefix, ...own } = withDefaults(options, { name: 'rate-limit' })
+    this.#counters = new CounterStore(node, own)
     this.prefix = text(prefix ?? 'rl:')
   }
 

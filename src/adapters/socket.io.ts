@@ -8,7 +8,7 @@ import type {
 } from 'socket.io-adapter'
 import { bindContext } from '../base/async-context.ts'
 import { checkNode, withNode } from '../base/node-argument.ts'
-import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { engine as checkEngine, duration, type Resolved, resolveOptions, string } from '../base/options.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
@@ -62,10 +62,16 @@ export function createAdapter(
   }
 }
 
-function checkArguments(node: unknown, options: TsunagiAdapterOptions): void {
+const RULES = {
+  name: [string, 'socket.io'],
+  engine: [checkEngine<EngineFactory>],
+  heartbeatInterval: [duration, 5_000],
+  heartbeatTimeout: [duration, 10_000],
+} as const
+
+function checkArguments(node: unknown, options: TsunagiAdapterOptions): Resolved<typeof RULES> {
   checkNode(node)
-  plainObject(options, 'options', 'an object of options')
-  rejectUnknownOptions(options, ['name', 'engine', 'heartbeatInterval', 'heartbeatTimeout'])
+  return resolveOptions(options, 'an object of options', RULES)
 }
 
 /** The private members of Socket.IO's adapter that this one needs. */
@@ -90,12 +96,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   /** @throws OptionError */
   constructor(namespace: Namespace, node: TsunagiNode | Promise<TsunagiNode>, options: TsunagiAdapterOptions = {}) {
-    checkArguments(node, options)
-    const { name = 'socket.io', engine, heartbeatInterval = 5_000, heartbeatTimeout = 10_000 } = options
-    const heartbeats = {
-      heartbeatInterval: duration(heartbeatInterval, 'heartbeatInterval'),
-      heartbeatTimeout: duration(heartbeatTimeout, 'heartbeatTimeout'),
-    }
+    const { name, engine, ...heartbeats } = checkArguments(node, options)
     // `PeerServers` decides when a peer has timed out.
     super(namespace, { ...heartbeats, heartbeatTimeout: Number.POSITIVE_INFINITY })
 

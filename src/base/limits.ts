@@ -1,3 +1,5 @@
+import { type Check, type Optional, plainObject, rejectUnknownOptions } from './options.ts'
+
 const KiB = 1024
 const MiB = 1024 * KiB
 
@@ -124,3 +126,15 @@ export const defaultLimits: Required<Limits> = Object.freeze(defaults)
 
 /** The maximum size of a stored value, and of the values and deleted keys in one write to a store. */
 export const MAX_WRITE_BYTES = 64 * MiB
+
+const LIMIT_NAMES = Object.keys(defaults)
+
+/** Validates a `limits` option with `check`, and fills in the defaults. @throws OptionError */
+export function resolveLimits(value: unknown, check: Check<number>): Limits {
+  const given = plainObject<Optional<Limits>>(value, 'limits', 'an object of limits')
+  rejectUnknownOptions(given, LIMIT_NAMES, 'limits.')
+  const limits: Record<string, number> = { ...defaults }
+  for (const [name, limit] of Object.entries(given))
+    if (limit !== undefined) limits[name] = check(limit, `limits.${name}`)
+  return limits as Limits
+}

@@ -33,10 +33,7 @@ export interface Config {
   readonly options: StartOptions
   /** The absolute path of the file that was read. */
   readonly file: string | undefined
-  /**
-   * Parameters that would change a BEAM node's behavior, but were left out. They come from a `sys.config` or from a TLS
-   * option file, in which case they are prefixed with its path.
-   */
+  /** Parameters of a `sys.config` that would change a BEAM node's behavior, but were left out. */
   readonly ignored: readonly string[]
 }
 
@@ -59,6 +56,8 @@ export interface ResolvedSettings extends Config {
 export async function loadConfig(options: LoadConfigOptions = {}): Promise<Config> {
   plainObject(options, 'options', 'an object such as { file }')
   rejectUnknownOptions(options, ['file', 'cwd', 'env', 'sslDistOptfile'])
+  if (options.cwd !== undefined) string(options.cwd, 'cwd')
+  if (options.env !== undefined) plainObject(options.env, 'env', 'an object of environment variables')
   const { sourceOf: _, ...config } = await resolveSettings(options)
   return config
 }
@@ -96,15 +95,11 @@ export async function resolveSettings(
   const token = env.TSUNAGI_DASHBOARD_TOKEN
   const dashboard = token && fromFile.dashboard ? { ...fromFile.dashboard, token } : undefined
   const configured = override(fromFile, { ...fromEnvironment, ...withoutUndefined({ dashboard, listen }) }, env)
-  const merged = override(
-    { ...configured, ...(secured && { tls: withNameChecks(secured.tls, fromFile.tls) }) },
-    flags,
-    env,
-  )
+  const merged = override({ ...configured, ...(secured && { tls: withNameChecks(secured, fromFile.tls) }) }, flags, env)
   return {
     options: merged,
     file,
-    ignored: [...ignored, ...(secured?.ignored ?? []).map((option) => `${optfile}: ${option}`)],
+    ignored,
     sourceOf(option) {
       if (merged[option] === undefined) return undefined
       if (option in flags) return `--${option === 'connectTo' ? 'connect' : option}`

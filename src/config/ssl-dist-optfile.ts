@@ -10,13 +10,7 @@ type TlsOptions = Exclude<TlsSource, () => unknown>
 type TlsRoleOptions = NonNullable<TlsOptions['server']>
 type TlsVersion = NonNullable<TlsRoleOptions['minVersion']>
 
-export interface SslDistOptfile {
-  readonly options: TlsOptions
-  /** Options that are not supported. */
-  readonly ignored: readonly string[]
-}
-
-/** Options that are ignored silently. They control renegotiation, sessions, logging and memory, but not access. */
+/** The only options that are ignored. They control renegotiation, sessions, logging and buffers, but not access. */
 const HARMLESS_OPTIONS = new Set([
   'beast_mitigation',
   'client_renegotiation',
@@ -25,12 +19,15 @@ const HARMLESS_OPTIONS = new Set([
   'honor_cipher_order',
   'honor_ecc_order',
   'key_update_at',
+  'keepalive',
   'keep_secrets',
   'ktls',
+  'log_alert',
   'log_level',
   'max_handshake_size',
   'nodelay',
   'padding_check',
+  'recbuf',
   'receiver_spawn_opts',
   'renegotiate_at',
   'reuse_session',
@@ -38,14 +35,16 @@ const HARMLESS_OPTIONS = new Set([
   'secure_renegotiate',
   'sender_spawn_opts',
   'session_tickets',
+  'sndbuf',
 ])
 
-/** Options that control access and are not supported, with the reason. Ignoring them could let the wrong peers in. */
+/** Why some options are not supported. Any leftover option is refused, because ignoring it could let the wrong peers in. */
 const UNSUPPORTED: Readonly<Record<string, string>> = {
   verify_fun: 'it is an Erlang function; use `tls.requireName` with a JavaScript function instead',
   partial_chain: 'it is an Erlang function',
   customize_hostname_check: 'it is an Erlang function; DNS wildcards work without it',
   crl_check: 'revocation lists are not checked',
+  depth: 'the length of a certificate chain cannot be limited here, so remove it',
   cert: 'use `certfile`',
   key: 'use `keyfile`',
   cacerts: 'use `cacertfile`',
@@ -62,9 +61,9 @@ const VERSIONS: Readonly<Record<string, TlsVersion>> = { 'tlsv1.2': 'TLSv1.2', '
  * server's, as in OTP 26 and later. Both TLS 1.2 and 1.3 are enabled.
  *
  * @param path paths inside the file are relative to the working directory, as in OTP
- * @throws ConfigError, including for unsupported options that control access
+ * @throws ConfigError, including for unknown and unsupported options
  */
-export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> {
+export async function readSslDistOptfile(path: string): Promise<TlsOptions> {
   const whole = new Setting(path, '', await readTerm(path, '[{server, […]}, {client, […]}]'))
   const roles = whole.properties()
   const [server, client] = [readRole(roles.take('server')), readRole(roles.take('client'))]
@@ -74,10 +73,9 @@ export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> 
   const serverName = client.take('server_name_indication')
   const isDisabled = isAtom(serverName?.term) && serverName.oneOf('disable') === 'disable'
   const checkHost = isDisabled ? false : (serverName?.text() ?? true)
-  const options = { ...own, checkHost, requireCertificate: required ?? own.server.verify === 'peer' }
 
-  const ignored = [...roles, ...server, ...client].filter(([key]) => !HARMLESS_OPTIONS.has(key))
-  return { options, ignored: ignored.map(([, { path }]) => path) }
+  for (const [key, setting] of [...roles, ...server, ...client]) rejectLeftover(key, setting)
+  return { ...own, checkHost, requireCertificate: required ?? own.server.verify === 'peer' }
 }
 
 /**
@@ -85,23 +83,20 @@ export async function readSslDistOptfile(path: string): Promise<SslDistOptfile> 
  *
  * @throws ConfigError
  */
-export async function loadOptfileTls(
-  path: string,
-): Promise<{ readonly tls: TlsSource; readonly ignored: readonly string[] }> {
-  const { ignored } = await readSslDistOptfile(path)
-  return { tls: async () => (await readSslDistOptfile(path)).options, ignored }
+export async function loadOptfileTls(path: string): Promise<TlsSource> {
+  await readSslDistOptfile(path)
+  return () => readSslDistOptfile(path)
 }
 
-/** The settings of a role. @throws ConfigError for unsupported settings that control access */
 function readRole(setting: Setting | undefined): Settings {
-  const settings = setting === undefined ? new Settings() : readProplist(setting)
-  for (const [key, { source, path, term }] of settings) {
-    const reason = UNSUPPORTED[key]
-    if (reason !== undefined && !(key === 'crl_check' && term === false)) {
-      throw new ConfigError(source, `${path}: not supported: ${reason}`, { option: path })
-    }
-  }
-  return settings
+  return setting === undefined ? new Settings() : readProplist(setting)
+}
+
+/** @throws ConfigError unless the setting makes no difference to who can connect, or how */
+function rejectLeftover(key: string, { source, path, term }: Setting): void {
+  if (HARMLESS_OPTIONS.has(key) || (key === 'crl_check' && term === false)) return
+  const reason = UNSUPPORTED[key] ?? 'correct its name, or remove it'
+  throw new ConfigError(source, `${path}: not supported: ${reason}`, { option: path })
 }
 
 function toRoleOptions(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptions {

@@ -4,7 +4,7 @@ import type { Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { callSafely } from '../base/events.ts'
 import { withNode } from '../base/node-argument.ts'
-import { boolean, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, fn, rejectUnknownOptions } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock as systemWallClock } from '../base/timers.ts'
 import { internalsOf } from '../node/internals.ts'
@@ -94,6 +94,7 @@ export function openObservatory(
 ): Observatory | Promise<Observatory> {
   if (isPromiseLike(node)) return withNode(node, (node) => openObservatory(node, options))
   rejectUnknownOptions(options, ['actions', 'tail', 'wallClock'])
+  if (options.wallClock !== undefined) fn(options.wallClock, 'wallClock')
   return createObservatory(node, options, false)
 }
 

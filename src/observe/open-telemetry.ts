@@ -2,7 +2,7 @@ import type { Attributes, Context, Span, SpanKind, TextMapPropagator, Tracer, Tr
 import { errorMessage } from '../base/errors.ts'
 import { hostOf } from '../base/node-name.ts'
 import { loadOptional } from '../base/optional-package.ts'
-import { boolean, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, instance, rejectUnknownOptions } from '../base/options.ts'
 import { onCompletion } from '../base/promise-like.ts'
 import { wallClock } from '../base/timers.ts'
 import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../erlang/process/call-trace.ts'
@@ -56,6 +56,10 @@ export function openTelemetry(options: OpenTelemetryOptions = {}): Tracing {
   rejectUnknownOptions(options, ['tracerProvider', 'propagator', 'beam', 'errorMessages'])
   boolean(options.errorMessages ?? false, 'errorMessages')
   boolean(options.beam ?? false, 'beam')
+  const { tracerProvider, propagator } = options
+  if (tracerProvider !== undefined)
+    instance(tracerProvider, 'tracerProvider', 'a TracerProvider', (it) => 'getTracer' in it)
+  if (propagator !== undefined) instance(propagator, 'propagator', 'a TextMapPropagator', (it) => 'inject' in it)
   return {
     async open() {
       const load = () => import('@opentelemetry/api')

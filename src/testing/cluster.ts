@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { every, systemClock, type Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, integer, plainObject, resolveOptions, withDefaults } from '../base/options.ts'
+import { boolean, instance, integer, plainObject, resolveOptions, withDefaults } from '../base/options.ts'
 import { type StartOptions, TsunagiNode } from '../start/tsunagi-node.ts'
 import { mesh } from '../store/index.ts'
 import { type Host, MemoryNetwork } from './memory-network.ts'
@@ -201,6 +201,10 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
 
 function checkOptions(options: TestClusterOptions): TestClusterOptions {
   const given = plainObject<StartOptions>(options, 'options', 'an object of node options')
+  // `add` wraps these two before the node can check them.
+  if (given.clock !== undefined) instance(given.clock, 'clock', 'a clock', (it) => 'now' in it)
+  if (typeof given.stores !== 'string')
+    plainObject(given.stores ?? {}, 'stores', 'a URL, or an object such as { engine }')
   for (const option of NETWORK_OPTIONS) {
     if (given[option] === undefined) continue
     throw new OptionError(option, given[option], 'no value, because a test cluster names and connects its nodes itself')

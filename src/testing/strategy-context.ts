@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import { type Logger, silentLogger } from '../base/logger.ts'
 import { checkNodeName } from '../base/node-name.ts'
+import { rejectUnknownOptions } from '../base/options.ts'
 import type { StrategyContext } from '../cluster/strategy.ts'
 import { epmdDirectory } from '../erlang/peers/epmd-directory.ts'
 import { FakeClock } from './fake-clock.ts'
@@ -25,6 +26,7 @@ export interface StrategyContextOptions {
 
 /** Creates the context that a topology passes to its strategy, without starting a node. @throws OptionError */
 export function strategyContext(options: StrategyContextOptions = {}): StrategyContext {
+  rejectUnknownOptions(options, ['self', 'cookie', 'topology', 'epmd', 'signal', 'clock', 'logger'])
   const { signal = new AbortController().signal, clock = new FakeClock(), logger = silentLogger } = options
   const { self = 'self@127.0.0.1', cookie = 'a secret', topology = 'test', epmd } = options
   const own = epmd === undefined ? undefined : { host: epmd.host ?? '127.0.0.1', port: epmd.port }

@@ -8,13 +8,13 @@ async function read(text: string) {
 }
 
 it("reads OTP's options", async () => {
-  const { options, ignored } = await read(`%% TLS
+  const options = await read(`%% TLS
 [{server,
   [{certfile, "/ssl/node.pem"}, {keyfile, "/ssl/node.key"}, {password, "pass"}, {cacertfile, "/ssl/ca.pem"},
    {verify, verify_peer}, {fail_if_no_peer_cert, true}, {versions, ['tlsv1.3', 'tlsv1.2']}, {secure_renegotiate, true},
    {ciphers, ["TLS_AES_256_GCM_SHA384", "TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384", "ECDHE-ECDSA-AES128-GCM-SHA256",
               "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"]}]},
- {client, [{certfile, "/ssl/node.pem"}, {cacertfile, <<"/ssl/ca.pem">>}, {verify, verify_peer}, {depth, 3}]}].`)
+ {client, [{certfile, "/ssl/node.pem"}, {cacertfile, <<"/ssl/ca.pem">>}, {verify, verify_peer}]}].`)
   expect(options).toEqual({
     server: {
       certFile: '/ssl/node.pem',
@@ -31,11 +31,10 @@ it("reads OTP's options", async () => {
     requireCertificate: true,
     checkHost: true,
   })
-  expect(ignored).toEqual(['client.depth'])
 })
 
 it("uses OTP's defaults", async () => {
-  const { options } = await read('[{server, [{certfile, "s.pem"}]}, {client, [{cacertfile, "c.pem"}]}].')
+  const options = await read('[{server, [{certfile, "s.pem"}]}, {client, [{cacertfile, "c.pem"}]}].')
   expect(options).toEqual({
     server: { certFile: 's.pem', verify: 'none' },
     client: { caFile: 'c.pem', verify: 'peer' },
@@ -45,15 +44,14 @@ it("uses OTP's defaults", async () => {
 })
 
 it('uses the first of two values, accepts plain atoms, and can skip the host name check', async () => {
-  const { options } =
-    await read(`[{server, [{certfile, "a"}, {certfile, "b"}, {verify, verify_peer}, secure_renegotiate,
+  const options = await read(`[{server, [{certfile, "a"}, {certfile, "b"}, {verify, verify_peer}, secure_renegotiate,
     {fail_if_no_peer_cert, false}, {crl_check, false}]}, {client, [{server_name_indication, disable}]}].`)
   expect(options).toMatchObject({ server: { certFile: 'a' }, checkHost: false, requireCertificate: false })
 })
 
 it('uses a common server name instead of the host names', async () => {
   const client = (name: string) => read(`[{server, []}, {client, [{server_name_indication, ${name}}]}].`)
-  expect((await client('"cluster.example.com"')).options).toMatchObject({ checkHost: 'cluster.example.com' })
+  expect(await client('"cluster.example.com"')).toMatchObject({ checkHost: 'cluster.example.com' })
   await expect(client('enable')).rejects.toMatchObject({ message: expect.stringContaining('expected disable') })
 })
 
@@ -64,6 +62,8 @@ it.each([
     '{customize_hostname_check, [{match_fun, public_key:f(https)}]}',
     /line 1.*function calls are not supported/,
   ],
+  ['depth', '{depth, 3}', /server\.depth: not supported/],
+  ['a typo', '{verfy, verify_peer}', /server\.verfy: not supported: correct its name/],
   ['crl_check', '{crl_check, true}', /crl_check: not supported/],
   ['verify', '{verify, verify_me}', /server\.verify: expected verify_peer or verify_none, got verify_me/],
   ['versions', "{versions, ['tlsv1.1']}", /server\.versions: expected 'tlsv1\.2', 'tlsv1\.3' or both/],

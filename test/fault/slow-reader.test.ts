@@ -108,7 +108,7 @@ it('a peer that sends requests without reading is paused, and gets every reply w
 it('a peer that sends requests and never reads is disconnected after the tick time', async () => {
   await using target = await Target.start({
     limits: { linkMax: 64 * KiB, fragmentedBytes: 64 * KiB },
-    netTickTime: 200,
+    netTickTime: 1000,
   })
   const name = 'silent@127.0.0.1'
   const down = event(target.node, 'nodedown', name)
@@ -132,7 +132,7 @@ it('waiting for a link to drain stops when the link closes', async () => {
 })
 
 it('a peer that does not read is disconnected after the tick time, regardless of what was sent to it', async () => {
-  await using target = await Target.start({ limits, netTickTime: 200 })
+  await using target = await Target.start({ limits, netTickTime: 1000 })
   const name = 'silent@127.0.0.1'
   const down = event(target.node, 'nodedown', name)
   await using peer = await target.peer({ name })

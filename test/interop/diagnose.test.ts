@@ -247,7 +247,7 @@ describeOtp('diagnose', (release) => {
     const message = expect.stringContaining('60 s here and 400 s there')
     expect(checks).toContainEqual(expect.objectContaining({ step: 'ticks', status: 'warning', message }))
     // The predicted disconnect happens.
-    const hasty = await scene.node({ netTickTime: 400, mesh: false })
+    const hasty = await scene.node({ netTickTime: 1000, mesh: false })
     expect(statusOf(await diagnose(hasty, erl.name, ample), 'ticks')).toBe('warning')
     const [, { reason }] = await event(hasty, 'nodedown', erl.name)
     expect(reason).toBe('net_tick_timeout')

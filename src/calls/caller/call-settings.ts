@@ -1,5 +1,5 @@
 // The options of a typed proxy, and their validated form, which each outgoing call carries.
-import { duration, instance, integer } from '../../base/options.ts'
+import { abortSignal, duration, integer } from '../../base/options.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { type Interceptor, keepContext, type ProxyCall, type ServedCall } from '../context/current-call.ts'
@@ -78,7 +78,7 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     readAhead = WINDOW_ITEMS,
     readAheadBytes = WINDOW_BYTES,
   } = options
-  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
+  if (signal !== undefined) abortSignal(signal, 'signal')
   return {
     timeout: duration(timeout, 'timeout'),
     signals: signal === undefined ? [] : [signal],

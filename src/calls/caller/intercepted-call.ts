@@ -1,6 +1,6 @@
 import { types as nodeTypes } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
-import { duration, instance } from '../../base/options.ts'
+import { abortSignal, duration } from '../../base/options.ts'
 import { wallClock } from '../../base/timers.ts'
 import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import { reportCleanupFailure } from '../context/cleanup-failures.ts'
@@ -147,10 +147,7 @@ class InterceptedCall extends CallScope implements OwningCall {
   }
 
   set signal(signal: AbortSignal) {
-    this.#signals = [
-      ...this.#target.settings.signals,
-      instance(signal, 'signal', 'an AbortSignal', (it) => 'aborted' in it),
-    ]
+    this.#signals = [...this.#target.settings.signals, abortSignal(signal, 'signal')]
     this.#combinedSignal = undefined
   }
 

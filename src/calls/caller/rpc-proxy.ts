@@ -5,6 +5,7 @@ import { rethrowToCaller } from '../../erlang/kernel/rpc/outcome.ts'
 import type { RpcOptions } from '../../erlang/kernel/rpc/rpc.ts'
 import { checkSchemas, type StandardSchemaV1, validateArgs, validateResult } from '../../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../../erlang/term/index.ts'
+import { checkTermOptions } from '../../erlang/term/term.ts'
 import { noteCallFailure } from '../protocol/errors.ts'
 import { createProxy, rpcProxies } from '../protocol/proxy.ts'
 
@@ -54,6 +55,7 @@ export function createNodeProxy<Api>(
 ): RemoteModule<Api> {
   checkNodeName(node, 'node')
   rejectUnknownOptions(options, PROXY_OPTIONS)
+  checkTermOptions(options.terms, 'terms.')
 
   const { schemas, ...callOptions } = options
   return createRpcProxy(node, module, schemas, (name, args) => rpc(node, module, name, args as Term[], callOptions))

@@ -14,6 +14,7 @@ import { recordCallTimeout, TIMED_OUT_CALLS } from '../../erlang/process/timed-o
 import { encodeTerm } from '../../erlang/term/encode.ts'
 import { type Atom, atom, type EncodeOptions, type Term } from '../../erlang/term/index.ts'
 import { fromIncomingTerm, toOutgoingTerm } from '../../erlang/term/json-values.ts'
+import { checkTermOptions } from '../../erlang/term/term.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { withPlainInstances } from '../protocol/call-values.ts'
 import { resolveIdempotent } from '../protocol/proxy.ts'
@@ -80,6 +81,7 @@ export class SelectorCalls {
   /** @throws OptionError */
   proxy<Api>(selector: NodeSelector, module: string, options: SelectorProxyOptions<Api> = {}): RemoteModule<Api> {
     rejectUnknownOptions(options, [...PROXY_OPTIONS, 'idempotent'])
+    checkTermOptions(options.terms, 'terms.')
     const pool = new NodePool(this, selector, module)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const { terms, types } = this.core.options

@@ -32,6 +32,7 @@ export interface CallGuard {
  */
 export async function guardCall<Result>(next: () => Promise<Result>, guard: CallGuard): Promise<Result> {
   rejectUnknownOptions(plainObject(guard, 'guard', '{ mapError, cleanup }'), ['mapError', 'cleanup'])
+  for (const hook of ['mapError', 'cleanup'] as const) if (guard[hook] !== undefined) fn(guard[hook], hook)
   let isStream = false
   try {
     const result = await next()

@@ -1,4 +1,5 @@
-import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from '../../base/options.ts'
+import { OptionError } from '../../base/errors.ts'
+import { abortSignal, duration, findSimilar, listOf, plainObject, resolveOptions, string } from '../../base/options.ts'
 import type { NodeSelector } from '../../calls/caller/selector.ts'
 import { createProxy, type Stub } from '../../calls/protocol/proxy.ts'
 import { RpcError } from '../../erlang/kernel/rpc/outcome.ts'
@@ -39,6 +40,13 @@ export type UntypedClient = Record<string, (...args: unknown[]) => Promise<unkno
 /** Keeps everything that is needed to send a term back unchanged, whatever the node's own options are. */
 const TERMS = { atoms: 'atoms', binaries: 'auto', floats: 'exact', maps: 'map' } as const
 
+const RULES = {
+  timeout: [duration, 5000],
+  signal: [abortSignal],
+  idempotent: [listOf(string, 'an array of method names'), []],
+  specs: [(value: unknown, option: string) => plainObject<Specs>(value, option, 'specs by function name'), {} as Specs],
+} as const
+
 /** `getUserOrThrow` is `get_user!`. */
 function elixirName(method: string): string {
   return toSnakeCase(method.replace(/(?<=.)OrThrow$/, '!'))
@@ -64,16 +72,16 @@ export function createClient<Client extends object = UntypedClient>(
   module: string,
   options: ClientOptions<Client> & { readonly specs?: Specs | undefined } = {},
 ): Client {
-  const rules = { timeout: [duration, 5000], idempotent: [listOf(string, 'an array of method names'), []] } as const
-  const { timeout, idempotent } = resolveOptions(options, 'an object of options', rules, '', ['signal', 'specs'])
-  const { signal, specs = {} } = options
+  const { timeout, idempotent, signal, specs } = resolveOptions(options, 'an object of options', RULES)
   const selector = { nodes: target }
   const moduleAtom = moduleAtomText(string(module, 'module'))
 
-  // Functions without a spec are callable too, so only near misses are reported.
+  // Functions without a spec are callable too, so only near misses are refused.
   for (const name of idempotent) {
     const similar = Object.hasOwn(specs, name) ? undefined : findSimilar(name, Object.keys(specs))
-    if (similar) warnOnce(`idempotent: the client of ${module} has no method ${name} (did you mean ${similar}?)`)
+    if (similar === undefined) continue
+    const hint = `did you mean ${similar}? If not, add ${name} to \`specs\``
+    throw new OptionError('idempotent', name, '', `idempotent: the client of ${module} has no method ${name} (${hint})`)
   }
 
   const call = async (method: string, values: readonly unknown[]): Promise<unknown> => {

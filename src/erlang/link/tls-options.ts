@@ -14,6 +14,7 @@ import {
 } from '../../base/options.ts'
 import { secretPath } from '../../base/secret-file.ts'
 import type { Certificate } from './tls-certificate.ts'
+import { checkCiphers } from './tls-runtime.ts'
 
 const VERSIONS = ['TLSv1.2', 'TLSv1.3'] as const
 
@@ -122,7 +123,7 @@ const ROLE_RULES = {
   verify: [oneOf('peer', 'none'), 'peer'],
   minVersion: [oneOf(...VERSIONS), 'TLSv1.2'],
   maxVersion: [oneOf(...VERSIONS), 'TLSv1.3'],
-  ciphers: [string],
+  ciphers: [checkCiphers],
 } as const
 
 const ROLE_OPTIONS = Object.keys(ROLE_RULES) as (keyof TlsRoleOptions)[]

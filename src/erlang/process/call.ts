@@ -5,7 +5,7 @@ import { isTimeoutReason } from '../../base/wait.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
-import { type DecodeOptions, type Sendable, TERM_OPTIONS, type Term } from '../term/term.ts'
+import { checkTermOptions, type DecodeOptions, type Sendable, type Term } from '../term/term.ts'
 import {
   type CallOptions,
   checkName,
@@ -60,7 +60,7 @@ export function call(
 
   try {
     rejectUnknownOptions(options, CALL_OPTIONS)
-    rejectUnknownOptions(terms, TERM_OPTIONS, 'terms.')
+    checkTermOptions(terms, 'terms.')
     duration(timeout, 'timeout')
     signal?.throwIfAborted()
     const target = toAddress(to, table.router.nodeAtom)

@@ -1,7 +1,7 @@
 import { channelWithoutContext, withoutContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
 import { OptionError } from '../../base/errors.ts'
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { boolean, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { Pid, type Reference } from '../term/identifiers.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
@@ -378,13 +378,14 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
 
   demonitor(ref: Reference, options: { readonly flush?: boolean } = {}): void {
     rejectUnknownOptions(options, ['flush'])
-    if (!this.ended) demonitor(this.table, this, ref, options.flush === true)
+    const flush = boolean(options.flush ?? false, 'flush')
+    if (!this.ended) demonitor(this.table, this, ref, flush)
   }
 
   alias(options: { readonly once?: boolean } = {}): Reference {
     this.#assertAlive()
     rejectUnknownOptions(options, ['once'])
-    const alias = new Alias(this.table.references, this, options.once === true)
+    const alias = new Alias(this.table.references, this, boolean(options.once ?? false, 'once'))
     const relations = this.#ensureRelations()
     relations.aliases ??= new Set()
     relations.aliases.add(alias)

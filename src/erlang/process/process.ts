@@ -1,6 +1,6 @@
 import { boolean, oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import type { Pid, Reference } from '../term/identifiers.ts'
-import { type OwnTermOptions, type Sendable, TERM_OPTIONS, type Term } from '../term/term.ts'
+import { checkTermOptions, type OwnTermOptions, type Sendable, type Term } from '../term/term.ts'
 import {
   type CallOptions,
   type CastOf,
@@ -133,7 +133,7 @@ export const SPAWN_OPTIONS = ['name', 'trapExit', 'overflow', 'terms'] as const
 export function checkSpawnOptions(options: SpawnOptions): void {
   rejectUnknownOptions(options, SPAWN_OPTIONS)
   const { name, overflow, terms, trapExit } = options
-  rejectUnknownOptions(terms, TERM_OPTIONS, 'terms.')
+  checkTermOptions(terms, 'terms.')
   if (name !== undefined) checkName(name)
   if (trapExit !== undefined) boolean(trapExit, 'trapExit')
   if (overflow !== undefined) oneOf('exit', 'drop')(overflow, 'overflow')

@@ -1,12 +1,12 @@
 import { asBuffer } from '../../base/layout.ts'
-import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { type Optional, rejectUnknownOptions, withDefaults } from '../../base/options.ts'
+import { defaultLimits, type Limits, resolveLimits } from '../../base/limits.ts'
+import { amount, type Optional } from '../../base/options.ts'
 import { Decoder } from './decoder.ts'
 import { DecodeError } from './errors.ts'
 import { fromIncomingTerm } from './json-values.ts'
 import { checkRestored } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
-import { type DecodeOptions, TERM_OPTIONS, type Term } from './term.ts'
+import { checkTermOptions, type DecodeOptions, TERM_OPTIONS, type Term } from './term.ts'
 import { typesOf } from './type-registry.ts'
 
 /** Options of {@link decode}. */
@@ -30,7 +30,7 @@ const EMPTY_BUFFER = Buffer.alloc(0)
  * decode(Buffer.from('83680277026f6b612a', 'hex')) // {ok,42}
  */
 export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): Term {
-  rejectUnknownOptions(options, KNOWN_OPTIONS)
+  checkTermOptions(options, '', KNOWN_OPTIONS)
   const input = asBuffer(bytes)
   if (input[0] !== VERSION)
     throw new DecodeError(`expected the version byte ${VERSION}, got ${input[0] ?? 'nothing'}`, 0)
@@ -38,7 +38,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
   // The shared decoder is in use if a registered type's `decode` has called this function.
   let decoder = sharedDecoder
   if (options.limits === undefined && decoder.end === 0) decoder.configure(options)
-  else decoder = new Decoder(options, withDefaults(options.limits ?? {}, defaultLimits))
+  else decoder = new Decoder(options, resolveLimits(options.limits ?? {}, amount))
   if (input[1] === COMPRESSED) {
     const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes)
     decoder.reset(inflated, 0, inflated.length)

@@ -1,8 +1,9 @@
 // The global `Buffer` is a getter, which the hot path avoids.
+
 import { Buffer as NodeBuffer } from 'node:buffer'
 import { types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { integer } from '../../base/options.ts'
 import type { Atom } from './atom.ts'
 import { BUFFER_LIMITS, DEFAULT_MESSAGE_LIMITS } from './encode-limits.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
@@ -10,7 +11,7 @@ import { EncodeError, TOO_DEEP } from './errors.ts'
 import { toOutgoingTerm } from './json-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
-import { type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
+import { checkTermOptions, type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
 import { type TypeRegistry, typesOf } from './type-registry.ts'
 import { Writer } from './writer.ts'
 
@@ -80,9 +81,10 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
  * encode(tuple(atom('ok'), 42)) // <Buffer 83 68 02 77 02 6f 6b 61 2a>
  */
 export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer {
-  rejectUnknownOptions(options, KNOWN_OPTIONS)
+  checkTermOptions(options, '', KNOWN_OPTIONS)
   const term = options === undefined ? (value as Term) : toOutgoingTerm(value, options)
   const compressed = options?.compressed ?? false
+  if (typeof compressed !== 'boolean') integer(0, 9, 'true, false or a level')(compressed, 'compressed')
   const context = acquireContext()
   context.encoder.stringKeys = options?.keys === 'strings'
   context.encoder.marks = 'non-terms'

@@ -1,11 +1,20 @@
-import { defaultLimits, type Limits } from '../../base/limits.ts'
-import { type Optional, rejectUnknownOptions, withDefaults } from '../../base/options.ts'
+import { type Limits, resolveLimits } from '../../base/limits.ts'
+import { amount, fn, type Optional, withDefaults } from '../../base/options.ts'
 import { type Atom, atom, atomName, quoteAtom } from './atom.ts'
 import { BinaryParser } from './binary-parser.ts'
 import { setProperty } from './decoder.ts'
 import { termKey } from './equal.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
-import { type DecodeOptions, ExternalFun, Float, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
+import {
+  checkTermOptions,
+  type DecodeOptions,
+  ExternalFun,
+  Float,
+  ImproperList,
+  NativeRecord,
+  type Term,
+  Tuple,
+} from './term.ts'
 import { type Kind, TokenReader } from './token-reader.ts'
 import type { Token } from './tokenizer.ts'
 
@@ -396,6 +405,7 @@ export function parseAll(text: string, options: ParseOptions = {}): Term[] {
 }
 
 function createParser(text: string, options: ParseOptions): Parser {
-  rejectUnknownOptions(options, ['binaries', 'maps', 'floats', 'creation', 'limits'])
-  return new Parser(text, withDefaults(options, { floats: 'exact' }), withDefaults(options.limits ?? {}, defaultLimits))
+  checkTermOptions(options, '', ['binaries', 'maps', 'floats', 'creation', 'limits'])
+  if (options.creation !== undefined) fn(options.creation, 'creation')
+  return new Parser(text, withDefaults(options, { floats: 'exact' }), resolveLimits(options.limits ?? {}, amount))
 }

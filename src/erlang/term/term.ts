@@ -1,5 +1,5 @@
 import { inspect } from 'node:util'
-import { type Defined, oneOf, rejectUnknownOptions } from '../../base/options.ts'
+import { amount, type Defined, oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom, quoteAtom } from './atom.ts'
 import type { Pid, Port, Reference } from './identifiers.ts'
 import {
@@ -98,6 +98,23 @@ const checkAtoms = oneOf('atoms', 'strings')
 const checkKeys = oneOf('atoms', 'strings')
 const checkValues = oneOf('terms', 'json')
 
+/** Validates conversion options without filling in defaults. `known` lists every allowed name. @throws OptionError */
+export function checkTermOptions(
+  given: TermOptions | undefined,
+  path: string,
+  known: readonly string[] = TERM_OPTIONS,
+): void {
+  if (given === undefined) return
+  rejectUnknownOptions(given, known, path)
+  const { binaries, maps, floats, atoms, keys, values } = given
+  if (binaries !== undefined) checkBinaries(binaries, `${path}binaries`)
+  if (maps !== undefined) checkMaps(maps, `${path}maps`)
+  if (floats !== undefined) checkFloats(floats, `${path}floats`)
+  if (atoms !== undefined) checkAtoms(atoms, `${path}atoms`)
+  if (keys !== undefined) checkKeys(keys, `${path}keys`)
+  if (values !== undefined) checkValues(values, `${path}values`)
+}
+
 /** Checks the given options and fills in missing ones from `defaults`. @throws OptionError */
 export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {}): Defined<TermOptions> {
   const pick = <T>(value: T | undefined, fallback: T | undefined, builtIn: T): T =>
@@ -132,6 +149,7 @@ export function resolveTermOptions(given: TermOptions, defaults: TermOptions = {
  */
 export function print(term: Term, options: PrintOptions = {}): string {
   rejectUnknownOptions(options, ['depth', 'length', 'indent', 'width'])
+  for (const [name, value] of Object.entries(options)) if (value !== undefined) amount(value, name)
   return printValue(term, options)
 }
 

@@ -4,7 +4,7 @@ import { withoutContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { addListeners, warnAboutUnknownEvents } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import { boolean, integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { until, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import type { HasPid } from '../../erlang/process/address.ts'
 import { Pid, type Term } from '../../erlang/term/index.ts'
@@ -274,6 +274,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   close(options: CloseOptions = {}): void {
     rejectUnknownOptions(options, ['permdown'])
     const { permdown = this.#options.permdownOnShutdown } = options
+    boolean(permdown, 'permdown')
     if (this.#closed) return
     this.#closed = true
     for (const shard of this.#shards) shard.close(permdown)

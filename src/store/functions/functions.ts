@@ -1,6 +1,6 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
 import { getOrAdd, setLatest } from '../../base/maps.ts'
-import { rejectUnknownOptions } from '../../base/options.ts'
+import { oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
@@ -126,7 +126,7 @@ export class Functions {
     make: () => Distributable<A, R> | string | Promise<Distributable<A, R> | string>,
     options?: RunOptions,
   ): Promise<Awaited<R>> {
-    rejectUnknownOptions(options, RUN_OPTIONS)
+    checkRunOptions(options)
     this.#rejectIfSplit()
     if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
     const own = await this.#make(name, make)
@@ -164,7 +164,7 @@ export class Functions {
    *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
    */
   async run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
-    rejectUnknownOptions(options, RUN_OPTIONS)
+    checkRunOptions(options)
     this.#rejectIfSplit()
     const run = (): Promise<unknown> => this.#library.run(name, args, options)
     return this.#mayBeInTransit(name) ? this.#catchUp(options).then(run) : run()
@@ -442,6 +442,11 @@ function checkVersionedSource(given: VersionedSource): { source: unknown; versio
     throw new OptionError('version', version, 'a non-negative integer')
   }
   return { source, version }
+}
+
+function checkRunOptions(options: RunOptions | undefined): void {
+  rejectUnknownOptions(options, RUN_OPTIONS)
+  if (options?.isolate !== undefined) oneOf('worker')(options.isolate, 'isolate')
 }
 
 function functionKey(name: string): string {

@@ -1,9 +1,7 @@
-import { rejectPositionalTtl } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Entry } from '../engine/engine.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import type { StoreCore } from './store-core.ts'
-import { checkComputeOptions } from './write-options.ts'
 
 /** Implements `get` for one namespace. It finds a value here, on another node or on the server, or computes it. */
 export class Lookups {
@@ -19,7 +17,6 @@ export class Lookups {
 
   /** May also throw synchronously. @param key the engine's key, which includes the namespace */
   get(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
-    rejectPositionalTtl(options)
     if (this.#core.remote !== undefined) return this.#getRemote(key, compute, options)
 
     const entry = this.#core.live(key)
@@ -61,7 +58,6 @@ export class Lookups {
     this.#core.counts.misses++
     if (compute === undefined) return undefined
 
-    checkComputeOptions(this.#core, options)
     const entry = await this.#computations.value(key, key.slice(this.#prefix.length), compute, options)
     return entry.missingBytes === undefined ? entry.value : this.#fetch(key, compute, options)
   }
@@ -74,7 +70,6 @@ export class Lookups {
 
     counts.stale++
     if (compute === undefined) return
-    checkComputeOptions(this.#core, options)
     this.#computations.refresh(key, key.slice(this.#prefix.length), compute, entry, options)
   }
 }

@@ -1,4 +1,4 @@
-import { duration, rejectArgument } from '../../base/options.ts'
+import { boolean, rejectArgument } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
@@ -18,9 +18,8 @@ export interface ReadOptions extends WaitOptions {
 export const READ_OPTIONS = ['consistent', ...WAIT_OPTIONS] as const
 
 /** Validates the options of a read, and returns whether it must be consistent. @throws OptionError */
-export function checkReadOptions({ consistent, timeout }: ReadOptions): boolean {
-  if (timeout !== undefined) duration(timeout, 'timeout')
-  return Boolean(consistent)
+export function checkReadOptions({ consistent }: ReadOptions): boolean {
+  return consistent === 'strict' || boolean(consistent ?? false, 'consistent')
 }
 
 /**

@@ -42,6 +42,7 @@ import type { Updates } from './updates.ts'
 import {
   type Changes,
   type CounterOptions,
+  checkComputeOptions,
   checkVersion,
   type DeleteOptions,
   type ExpireOptions,
@@ -212,11 +213,11 @@ export class Values {
         if (!isPlainObject(compute)) rejectGetArgument(compute)
         if (options !== NO_OPTIONS) rejectArgument(options, 'store.get()', 'Pass all options in one object')
         rejectUnknownOptions(compute, READ_OPTIONS)
-        return this.get(key, undefined as never, compute)
+        return this.#get(key, undefined, compute)
       }
-      if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
-
-      return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
+      // A mistake must not depend on whether the key is there.
+      if (options !== NO_OPTIONS) checkComputeOptions(this.#core, options)
+      return this.#get(key, compute, options)
     } catch (error) {
       return Promise.reject(error)
     }
@@ -558,6 +559,15 @@ export class Values {
   #catchUpOn<T extends ReadOptions>(key: string, options: T): Promise<T> {
     const held = this.#updates.writes.beforeRead(key, options)
     return held?.then((rest) => catchUpForRead(this.#core, rest)) ?? catchUpForRead(this.#core, options)
+  }
+
+  #get<T extends Sendable>(
+    key: Key,
+    compute: Compute<T> | undefined,
+    options: ComputeOptions & ReadOptions,
+  ): Promise<T | undefined> {
+    if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
+    return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
   }
 
   async #getConsistent<T extends Sendable>(

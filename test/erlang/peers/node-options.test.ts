@@ -119,7 +119,7 @@ describe('node options', () => {
     ['epmd.port', { name, epmd: { port: 0 } }, '0'],
     ['epmd.serve', { name, epmd: { serve: 'no' } }, '"no"'],
     ['netTickTime', { name, netTickTime: '60s' }, '"60s"'],
-    ['netTickTime', { name, netTickTime: 39 }, '39'],
+    ['netTickTime', { name, netTickTime: 999 }, '999'],
     ['netTickTime', { name, netTickTime: Number.NaN }, 'NaN'],
     ['setupTimeout', { name, setupTimeout: 0 }, '0'],
     ['setupTimeout', { name, setupTimeout: Number.POSITIVE_INFINITY }, 'Infinity'],

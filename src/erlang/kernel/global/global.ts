@@ -1,5 +1,5 @@
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
-import { fn as checkFunction, rejectUnknownOptions } from '../../../base/options.ts'
+import { amount, fn as checkFunction, instance, rejectUnknownOptions } from '../../../base/options.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { checkNodeNames } from '../../peers/access.ts'
 import type { ServerRef } from '../../process/gen-server.ts'
@@ -230,7 +230,8 @@ export class Global {
     const service = this.#requireServer()
     rejectUnknownOptions(options, ['nodes', 'retries', 'signal', 'process'])
     const { nodes, process, retries } = options
-    if (retries !== undefined && !(retries >= 0)) throw new OptionError('retries', retries, 'a number of attempts')
+    if (retries !== undefined) amount(retries, 'retries')
+    if (process !== undefined) instance(process, 'process', "a process's `self`", (it) => 'call' in it)
 
     const holder = process ?? service.core.processes
     const targets = nodes === undefined ? [service.core.self, ...service.peers()] : toNodeAtoms(nodes)

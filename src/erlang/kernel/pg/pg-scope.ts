@@ -254,8 +254,8 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     snapshot: Snapshot,
   ): (AsyncQueue<PgEvent> & Snapshot) | (Snapshot & { readonly ref: Reference }) {
     this.#assertOpen()
-    if ('to' in options) return { ref: this.#sendTo(options, key), ...snapshot }
     rejectUnknownOptions(options, ['signal', 'capacity', 'to'])
+    if (isMessageOptions(options)) return { ref: this.#sendTo(options, key), ...snapshot }
     if (options.capacity !== undefined) integer(1, Number.MAX_SAFE_INTEGER)(options.capacity, 'capacity')
 
     let end = (): void => {}
@@ -437,4 +437,8 @@ export class PgScopeRegistry implements NodeService {
     if (connectedAt === undefined || this.#core.peers.find(link.peer)?.ours) return false
     return this.#core.options.clock.now() - connectedAt < BOOT_WINDOW_MS
   }
+}
+
+function isMessageOptions(options: PgMonitorOptions | PgMessageOptions): options is PgMessageOptions {
+  return 'to' in options && options.to !== undefined
 }

@@ -5,7 +5,7 @@ import { ErlangError } from '../../process/exit-reason.ts'
 import type { Process } from '../../process/process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, isAtom, type OwnTermOptions, type Pid, type Term } from '../../term/index.ts'
-import { isList, TERM_OPTIONS } from '../../term/term.ts'
+import { checkTermOptions, isList } from '../../term/term.ts'
 import { isPlainObject } from '../../term/type-guards.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from './schema.ts'
 
@@ -95,7 +95,7 @@ export class ExposedRegistry {
   expose(module: string, functions: ExposedFunctions, options: ExposeOptions = {}): Exposure {
     checkAtom(module, 'module')
     rejectUnknownOptions(options, ['terms', 'schemas'])
-    rejectUnknownOptions(options.terms, TERM_OPTIONS, 'terms.')
+    checkTermOptions(options.terms, 'terms.')
     if (typeof functions !== 'object' || functions === null) {
       throw new OptionError('functions', functions, 'an object of functions')
     }

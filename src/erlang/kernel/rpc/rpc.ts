@@ -22,7 +22,7 @@ import {
   tuple,
 } from '../../term/index.ts'
 import { copyMessage } from '../../term/message-copy.ts'
-import { TERM_OPTIONS } from '../../term/term.ts'
+import { checkTermOptions } from '../../term/term.ts'
 import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
 import { FAILING_RPC, reportFailures } from './failing-calls.ts'
@@ -193,10 +193,10 @@ export class Rpc implements NodeService {
   ): Promise<PromiseSettledResult<Term>[]> {
     if (!Array.isArray(nodes)) throw new OptionError('nodes', nodes, 'a list of node names')
     for (const node of nodes) checkRequest(node, module, name, args)
+    checkCallOptions(options)
 
     // Failures are not reported, because only some of the nodes may be meant to have the function.
     const call = async (node: string): Promise<Term> => {
-      checkCallOptions(options)
       const send = () => this.#call(checkRequest(node, module, name, args), options, true)
       return await this.measure(module, name, [options.signal], send)
     }
@@ -429,5 +429,5 @@ export function supportsSpawn(link: Link): boolean {
 
 function checkCallOptions(options: RpcOptions): void {
   rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
-  rejectUnknownOptions(options.terms, TERM_OPTIONS, 'terms.')
+  checkTermOptions(options.terms, 'terms.')
 }
