@@ -410,49 +410,6 @@ function atomFromUtf8(bytes, start, length) {
 function asBuffer(bytes) {
 	return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
-// src/base/limits.ts
-var KiB = 1024;
-var MiB = 1024 * KiB;
-var defaults = {
-	frameBytes: 128 * MiB,
-	handshakeBytes: 4 * KiB,
-	termDepth: 2e3,
-	termCount: 16e6,
-	inflatedBytes: 64 * MiB,
-	fragmentedBytes: 256 * MiB,
-	fragmentSequences: 256,
-	pendingHandshakes: 128,
-	failedHandshakes: 100,
-	mailboxMessages: 1e6,
-	mailboxBytes: 256 * MiB,
-	peerTies: 1e6,
-	linkHighWater: MiB,
-	linkMax: 256 * MiB,
-	spawnedPerPeer: 1e4,
-	callMetaBytes: 16 * KiB,
-	dialQueue: 1e4,
-	topologyNames: 1e4,
-	epmdConnections: 1e3,
-	keyAtoms: 1e4,
-	peerAtoms: 1e5,
-	globalEntries: 1e6,
-	pgMembers: 1e6,
-	functionBytes: 256 * KiB,
-	storeRequests: 25e4,
-	storeRequestBytes: 256 * MiB,
-	storeLeases: 1e5,
-	actors: 25e4,
-	actorMailbox: 5e3,
-	actorStateBytes: MiB,
-	actorWriteBytes: 8 * MiB,
-	actorBackgroundTasks: 32,
-	connectionMessageBytes: MiB,
-	connectionReceiveBytes: 4 * MiB,
-	connectionSendBytes: 16 * MiB,
-	connectionDataBytes: 16 * KiB
-};
-var defaultLimits = Object.freeze(defaults);
-64 * MiB;
 // node_modules/fastest-levenshtein/esm/mod.js
 /*! fastest-levenshtein
 
@@ -631,6 +588,34 @@ var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_
 var monotonicNow = now.bind(node_perf_hooks.performance);
 node_perf_hooks.performance.timeOrigin;
 Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
+function integer(min, max, what = "an integer") {
+	return (value, option) => {
+		if (typeof value !== "number" || !Number.isInteger(value) || value < min || value > max) throw new OptionError(option, value, `${what} from ${min} to ${max}`);
+		return value;
+	};
+}
+var duration = (value, option) => {
+	if (typeof value !== "number" || !(value >= 0)) throw new OptionError(option, value, "milliseconds (a number that is not negative)");
+	return value;
+};
+var amount = (value, option) => {
+	if (typeof value !== "number" || !(value >= 0)) throw new OptionError(option, value, "a number that is not negative");
+	return value;
+};
+function oneOf(...values) {
+	return (value, option) => {
+		if (!values.includes(value)) throw new OptionError(option, value, `one of ${values.map((v) => JSON.stringify(v)).join(", ")}`);
+		return value;
+	};
+}
+function instance(value, option, what, test) {
+	if (typeof value === "object" && value !== null && test(value)) return value;
+	throw new OptionError(option, void 0, "", `${option}: expected ${what}, got ${typeof value === "string" || option === "options" && ["number", "bigint"].includes(typeof value) ? `a ${typeof value}` : describe(value)}`);
+}
+var abortSignal = (value, option) => instance(value, option, "an AbortSignal", (it) => "aborted" in it);
+function plainObject(value, option, what) {
+	return instance(value, option, what, (it) => !Array.isArray(it));
+}
 function rejectPositionalTtl(options) {
 	const type = options instanceof Date ? "Date" : typeof options;
 	if (type !== "number" && type !== "bigint" && type !== "string" && type !== "Date") return;
@@ -638,6 +623,13 @@ function rejectPositionalTtl(options) {
 }
 function rejectUnknownOptions(options, known, path = "") {
 	if (options === void 0) return;
+	rejectUnknownNames(options, known, path);
+	if (path !== "") return;
+	const { signal, timeout } = options;
+	if (timeout !== void 0 && timeout !== null) duration(timeout, "timeout");
+	if (signal !== void 0 && signal !== null) abortSignal(signal, "signal");
+}
+function rejectUnknownNames(options, known, path) {
 	if (!isOptionsObject(options, known)) {
 		if (known.includes("ttl")) rejectPositionalTtl(options);
 		const option = path.slice(0, -1) || "options";
@@ -676,6 +668,57 @@ function findSimilar(name, known) {
 	const distanceTo = (candidate) => distance(candidate.toLowerCase(), name.toLowerCase());
 	const [nearest = ""] = known.toSorted((a, b) => distanceTo(a) - distanceTo(b));
 	return distanceTo(nearest) > 2 ? void 0 : nearest;
+}
+// src/base/limits.ts
+var KiB = 1024;
+var MiB = 1024 * KiB;
+var defaults = {
+	frameBytes: 128 * MiB,
+	handshakeBytes: 4 * KiB,
+	termDepth: 2e3,
+	termCount: 16e6,
+	inflatedBytes: 64 * MiB,
+	fragmentedBytes: 256 * MiB,
+	fragmentSequences: 256,
+	pendingHandshakes: 128,
+	failedHandshakes: 100,
+	mailboxMessages: 1e6,
+	mailboxBytes: 256 * MiB,
+	peerTies: 1e6,
+	linkHighWater: MiB,
+	linkMax: 256 * MiB,
+	spawnedPerPeer: 1e4,
+	callMetaBytes: 16 * KiB,
+	dialQueue: 1e4,
+	topologyNames: 1e4,
+	epmdConnections: 1e3,
+	keyAtoms: 1e4,
+	peerAtoms: 1e5,
+	globalEntries: 1e6,
+	pgMembers: 1e6,
+	functionBytes: 256 * KiB,
+	storeRequests: 25e4,
+	storeRequestBytes: 256 * MiB,
+	storeLeases: 1e5,
+	actors: 25e4,
+	actorMailbox: 5e3,
+	actorStateBytes: MiB,
+	actorWriteBytes: 8 * MiB,
+	actorBackgroundTasks: 32,
+	connectionMessageBytes: MiB,
+	connectionReceiveBytes: 4 * MiB,
+	connectionSendBytes: 16 * MiB,
+	connectionDataBytes: 16 * KiB
+};
+var defaultLimits = Object.freeze(defaults);
+64 * MiB;
+var LIMIT_NAMES = Object.keys(defaults);
+function resolveLimits(value, check) {
+	const given = plainObject(value, "limits", "an object of limits");
+	rejectUnknownOptions(given, LIMIT_NAMES, "limits.");
+	const limits = { ...defaults };
+	for (const [name, limit] of Object.entries(given)) if (limit !== void 0) limits[name] = check(limit, `limits.${name}`);
+	return limits;
 }
 function key(name, following = [], integerAt) {
 	return {
@@ -1345,6 +1388,23 @@ var TERM_OPTIONS = [
 	"keys",
 	"values"
 ];
+var checkBinaries = oneOf("auto", "buffer", "string", "bytes");
+var checkMaps = oneOf("auto", "object", "map");
+var checkFloats = oneOf("number", "exact");
+var checkAtoms = oneOf("atoms", "strings");
+var checkKeys = oneOf("atoms", "strings");
+var checkValues = oneOf("terms", "json");
+function checkTermOptions(given, path, known = TERM_OPTIONS) {
+	if (given === void 0) return;
+	rejectUnknownOptions(given, known, path);
+	const { binaries, maps, floats, atoms, keys, values } = given;
+	if (binaries !== void 0) checkBinaries(binaries, `${path}binaries`);
+	if (maps !== void 0) checkMaps(maps, `${path}maps`);
+	if (floats !== void 0) checkFloats(floats, `${path}floats`);
+	if (atoms !== void 0) checkAtoms(atoms, `${path}atoms`);
+	if (keys !== void 0) checkKeys(keys, `${path}keys`);
+	if (values !== void 0) checkValues(values, `${path}values`);
+}
 function print(term, options = {}) {
 	rejectUnknownOptions(options, [
 		"depth",
@@ -1352,6 +1412,7 @@ function print(term, options = {}) {
 		"indent",
 		"width"
 	]);
+	for (const [name, value] of Object.entries(options)) if (value !== void 0) amount(value, name);
 	return printValue(term, options);
 }
 var Tuple = class Tuple extends Array {
@@ -2736,15 +2797,12 @@ var KNOWN_OPTIONS$1 = [...TERM_OPTIONS, "limits"];
 var sharedDecoder = new Decoder();
 var EMPTY_BUFFER = Buffer.alloc(0);
 function decode(bytes, options = {}) {
-	rejectUnknownOptions(options, KNOWN_OPTIONS$1);
+	checkTermOptions(options, "", KNOWN_OPTIONS$1);
 	const input = asBuffer(bytes);
 	if (input[0] !== 131) throw new DecodeError(`expected the version byte 131, got ${input[0] ?? "nothing"}`, 0);
 	let decoder = sharedDecoder;
 	if (options.limits === void 0 && decoder.end === 0) decoder.configure(options);
-	else decoder = new Decoder(options, {
-		...defaultLimits,
-		...options.limits
-	});
+	else decoder = new Decoder(options, resolveLimits(options.limits ?? {}, amount));
 	if (input[1] === 80) {
 		const inflated = inflate(input, options.limits?.inflatedBytes ?? defaultLimits.inflatedBytes);
 		decoder.reset(inflated, 0, inflated.length);
@@ -3718,9 +3776,10 @@ function writeTerm(term, context) {
 	return bytes;
 }
 function encode(value, options) {
-	rejectUnknownOptions(options, KNOWN_OPTIONS);
+	checkTermOptions(options, "", KNOWN_OPTIONS);
 	const term = options === void 0 ? value : toOutgoingTerm(value, options);
 	const compressed = options?.compressed ?? false;
+	if (typeof compressed !== "boolean") integer(0, 9, "true, false or a level")(compressed, "compressed");
 	const context = acquireContext();
 	context.encoder.stringKeys = options?.keys === "strings";
 	context.encoder.marks = "non-terms";
