@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../clock.mjs'
 import { openScenario } from '../scenario.mjs'
 import { Instance, SCRIPT } from './instance.mjs'
-import { buildNetwork, HTTP_PORT, powerCycle, publishPorts, servers } from './network.mjs'
+import { buildNetwork, HTTP_PORT, listSpareHost, powerCycle, publishPorts, SPARE_HOST, servers } from './network.mjs'
 import { recipeScenarios, recipes } from './recipes.mjs'
 
 /** How long a deploy keeps a node down, while its peers' backoff grows. A killed node is restarted at once. */
@@ -28,7 +28,8 @@ let acknowledged = 0
 const restarts = {
   'cold start': startTogether,
   async 'scaling up and down'() {
-    await leave(await arrive(4))
+    await listSpareHost()
+    await leave(await arrive(SPARE_HOST))
   },
   'deploy, newest first': () => replace(running.toReversed(), deploy),
   'deploy, oldest first': () => replace([...running], deploy),
@@ -44,7 +45,7 @@ const reboot = {
   'cold start': startTogether,
   async 'power loss'() {
     // The newest node is no loader, so the witness keeps its locks.
-    await arrive(4)
+    await arrive(SPARE_HOST)
     for (let i = 0; i < 2; i++) await replace(running.slice(-1), (it) => powerCycle(it.id, () => kill(it)))
   },
 }
