@@ -160,7 +160,6 @@ describe('docs/guarantees/failure-modes.md', () => {
       'engines/database/faults',
       'engines/nats/pubsub/pubsub',
     ],
-    'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor/supervisor', 'erlang/process/process'],
     'Rare conditions': ['erlang/epmd/takeover'],
   }
 
