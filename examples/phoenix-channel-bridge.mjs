@@ -6,7 +6,7 @@ import { startNode } from 'tsunagi'
 import { readBroadcast } from 'tsunagi/pubsub'
 
 const [app = 'app@127.0.0.1', name = 'MyApp.PubSub', topic = 'room:lobby'] = process.argv.slice(2)
-const node = await startNode({ name: 'bridge@127.0.0.1', cookie: 'hello', connectTo: app, forwardOutput: false })
+const node = await startNode({ name: 'bridge@127.0.0.1', cookie: 'hello', connectTo: app })
 process.once('SIGINT', () => node.close())
 process.once('SIGTERM', () => node.close())
 

@@ -1441,6 +1441,7 @@ function tuple(...elements) {
 	for (let i = 0; i < elements.length; i++) result[i] = elements[i];
 	return result;
 }
+var Envelope = class extends Tuple {};
 function isTuple(value) {
 	return value instanceof Tuple;
 }
@@ -2301,7 +2302,8 @@ var Decoder = class {
 		if (isIntegerTag(kind)) return BigInt(this.#term(depth));
 		if (!isAtomTag(kind)) return this.#tail([], depth);
 		const found = this.atom();
-		return nonFiniteNumber(found) ?? found.value;
+		if (found.value === null) return void 0;
+		return nonFiniteNumber(found) ?? found.value ?? found;
 	}
 	#markedBinary(length, isBuffer) {
 		const at = this.#consume(length);
@@ -2727,7 +2729,7 @@ function convertObject(value, step, parent) {
 		shared: parent.shared
 	};
 	for (let node = parent; node !== void 0; node = node.parent) if (node.value === value) throw new EncodeError("an object that contains itself has no Erlang form", formatPath(current));
-	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current));
+	if (isTuple(value)) return value.map((item, i) => convert(item, String(i), `[${i}]`, current));
 	if (Array.isArray(value) || current.keepsCollections && node_util.types.isSet(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null);
 	if ((current.keepsCollections || UnmarkedMaps.has(value)) && isMap(value)) return convertMap(value, current);
 	const result = {};
@@ -2759,6 +2761,7 @@ function fromIncomingTerm(term, options) {
 	return replaceDeep(term, (part) => isAtom(part) ? part.name : part);
 }
 function replaceDeep(value, replace) {
+	if (value === void 0) return replace(value);
 	if (typeof value !== "object" || value === null) return value;
 	if (Array.isArray(value)) {
 		let result;
@@ -2842,12 +2845,42 @@ function detachBytes(bytes) {
 	copy.set(bytes);
 	return copy;
 }
-var lostIterables = { count: 0 };
-function countLostItems(value) {
-	const { [Symbol.iterator]: sync, [Symbol.asyncIterator]: async } = value;
-	if (sync === void 0 && async === void 0) return;
-	const isCollection = (it) => typeof it === "object" && it !== null && "forEach" in it;
-	if (!Object.values(value).some(isCollection)) lostIterables.count++;
+// src/erlang/term/lost-data.ts
+function isIterable(object) {
+	return Symbol.iterator in object || Symbol.asyncIterator in object;
+}
+function rejectIterable(object) {
+	if (isIterable(object)) throw new EncodeError("an iterable object would lose its items (convert it to an array)");
+}
+function rejectSubclassFields(value) {
+	const prototype = Object.getPrototypeOf(value);
+	if (prototype === Buffer.prototype || prototype === Map.prototype || prototype === null || isTermObject(value)) return;
+	const name = prototype.constructor?.name;
+	const builtIn = builtInName(value);
+	if (builtIn === void 0 || name === builtIn || name === "Buffer" || !hasFields(value, builtIn)) return;
+	throw new EncodeError(`a subclass of ${builtIn} (${name || "anonymous"}) would lose its fields (convert it to plain data, or register its class in \`types\`)`);
+}
+function builtInName(value) {
+	if (Array.isArray(value)) return "Array";
+	if (ArrayBuffer.isView(value)) return value[Symbol.toStringTag];
+	if (value instanceof URL) return "URL";
+	if (node_util.types.isMap(value)) return "Map";
+	if (node_util.types.isSet(value)) return "Set";
+	if (node_util.types.isDate(value)) return "Date";
+	if (node_util.types.isRegExp(value)) return "RegExp";
+	return node_util.types.isArrayBuffer(value) ? "ArrayBuffer" : void 0;
+}
+function hasFields(value, builtIn) {
+	if (node_util.types.isTypedArray(value)) {
+		const bare = Reflect.construct(Reflect.get(globalThis, builtIn), [
+			value.buffer,
+			value.byteOffset,
+			value.length
+		]);
+		return !(0, node_util.isDeepStrictEqual)(value, Object.setPrototypeOf(bare, Object.getPrototypeOf(value)));
+	}
+	const last = Object.keys(value).at(-1);
+	return last !== void 0 && !(Array.isArray(value) && /^\d+$/.test(last));
 }
 function floatValue(value) {
 	if (value instanceof Float) return value.value;
@@ -2956,8 +2989,9 @@ function keyAtom(key, depth, index) {
 	}
 	return recentKeyAtoms[slot];
 }
-function mapKey(value, types, maxDepth = Number.POSITIVE_INFINITY) {
+function mapKey(value, types, maxDepth = Number.POSITIVE_INFINITY, undefinedIsNil = false) {
 	return beamKey(value, maxDepth, (part) => {
+		if (part === void 0 && undefinedIsNil) return null;
 		if (types?.isEmpty !== false || typeof part !== "object" || part === null) return part;
 		if (Array.isArray(part) || isPlainObject(part)) return part;
 		const encoded = part instanceof OpaqueValue ? part : types.encode(part);
@@ -2973,13 +3007,13 @@ var COMPARED_DEPTHS = [
 	64,
 	256
 ];
-function distinct(values, types) {
+function distinct(values, types, undefinedIsNil = false) {
 	const all = [...values];
 	const result = [];
 	const split = (similar, round) => {
 		if (similar.length === 1 || round > COMPARED_DEPTHS.length) return void result.push(similar.at(-1));
 		const groups = new Map();
-		for (const value of similar) getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round]), () => []).push(value);
+		for (const value of similar) getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round], undefinedIsNil), () => []).push(value);
 		for (const group of groups.values()) split(group, round + 1);
 	};
 	try {
@@ -3036,21 +3070,22 @@ var Encoder = class {
 	markBytes = false;
 	marks = "all";
 	forBeam = false;
+	isSnapshot = false;
 	nativeRecords = false;
 	anyKeys = false;
 	types;
 	sets;
 	parts = 0;
 	#isExact = false;
+	#isInFun = false;
 	#marksWritten = 0;
-	#keysWritten = 0;
+	#nilsWritten = 0;
 	#datePattern;
 	#hasDatePattern = false;
 	constructor(out) {
 		this.out = out;
 	}
 	write(value) {
-		this.#keysWritten = 0;
 		this.#hasDatePattern = false;
 		this.parts = 0;
 		this.#term(value, 0);
@@ -3066,26 +3101,32 @@ var Encoder = class {
 		if (typeof value !== "object" || value === null) return this.#otherPrimitive(value);
 		switch (Object.getPrototypeOf(value)) {
 			case Object.prototype: return this.#plain(value, depth);
-			case AtomClass.prototype: return this.atom(value);
-			case Tuple.prototype: return this.#tuple(value, depth);
+			case AtomClass.prototype:
+				if (value === UNDEFINED && this.isSnapshot) this.#mark();
+				return this.atom(value);
+			case Tuple.prototype: return this.#tuple(value, depth, true);
 			case Array.prototype: return this.#list(value, depth);
 			case Date.prototype: return this.#date(value, depth);
 			case ExactValue.prototype: return this.#exact(value, depth);
+			case Envelope.prototype: return this.#tuple(value, depth, false);
 			default: return this.#object(value, depth);
 		}
 	}
 	#otherPrimitive(value) {
 		if (value === null) return this.atom(NIL_ATOM);
-		if (value === void 0) return this.atom(UNDEFINED);
+		if (value === void 0) return this.#undefined();
 		if (typeof value === "boolean") return this.atom(value ? TRUE : FALSE);
 		if (typeof value !== "bigint") throw new EncodeError(`a ${typeof value} has no Erlang form`);
-		if (this.#isExact || this.#keepsBigints() && Number.isSafeInteger(Number(value))) this.#mark();
+		if (this.#isExact || this.marks === "all" && Number.isSafeInteger(Number(value))) this.#mark();
 		this.#bigint(value);
 	}
-	#keepsBigints() {
-		return this.#isExact || this.types?.keepsBigints === true;
+	#undefined() {
+		if (!this.forBeam || this.#isInFun) return this.atom(UNDEFINED);
+		this.#nilsWritten++;
+		this.#mark();
+		this.atom(NIL_ATOM);
 	}
-	#tuple(tuple, depth) {
+	#tuple(tuple, depth, isRecord) {
 		const out = this.out;
 		const { length } = tuple;
 		if (length < 256) out.u16(26624 | length);
@@ -3093,15 +3134,16 @@ var Encoder = class {
 			if (this.forBeam && length > BEAM_LIMITS.tupleElements) throw tooLarge("a tuple", length, BEAM_LIMITS.tupleElements, "elements");
 			out.tag32(105, length);
 		}
-		this.#elements(tuple, depth);
+		this.#elements(tuple, depth, isRecord);
 	}
-	#elements(elements, depth) {
+	#elements(elements, depth, isRecord = false) {
 		if (depth >= 2e3) throw tooDeep();
 		this.#countParts(elements.length);
 		for (let i = 0; i < elements.length; i++) {
 			const element = elements[i];
 			if (element === void 0 && !(i in elements)) throw new EncodeError("an array with holes has no Erlang form");
-			this.#term(element, depth + 1);
+			if (element === void 0 && isRecord) this.atom(UNDEFINED);
+			else this.#term(element, depth + 1);
 		}
 	}
 	#number(value) {
@@ -3205,7 +3247,7 @@ var Encoder = class {
 		const out = this.out;
 		const { length } = list;
 		if (length === 0) return out.u8(106);
-		if (length <= 65535 && typeof list[0] !== "object" && isByteList(list, this.#keepsBigints())) {
+		if (length <= 65535 && typeof list[0] !== "object" && isByteList(list, this.#isExact || this.marks === "all")) {
 			this.#countParts(length);
 			out.ensure(3 + length);
 			out.u8(107);
@@ -3222,15 +3264,18 @@ var Encoder = class {
 		if (value instanceof ExactValue) return this.#exact(value, depth);
 		if (isBytes(value)) {
 			const subclass = this.types?.encode(value);
-			return subclass === void 0 ? this.#bytes(value) : this.#registered(subclass, value, depth);
+			if (subclass !== void 0) return this.#registered(subclass, value, depth);
+			rejectSubclassFields(value);
+			return this.#bytes(value);
 		}
 		if (value instanceof Pid) return this.pid(value);
 		if (value instanceof EncodedTerm) return this.#encoded(value);
 		if (value instanceof Reference) return this.reference(value);
 		const registered = value instanceof OpaqueValue ? value : this.types?.encode(value);
 		if (registered !== void 0) return this.#registered(registered, value, depth);
+		if (value instanceof Tuple) return this.#tuple(value, depth, true);
+		rejectSubclassFields(value);
 		if (isMap(value)) return this.#map(value, depth);
-		if (value instanceof Tuple) return this.#tuple(value, depth);
 		if (Array.isArray(value)) return this.#list(value, depth);
 		if (isPlainObject(value)) return this.#plain(value, depth);
 		if (value instanceof Float) return this.#float(value.value);
@@ -3256,7 +3301,7 @@ var Encoder = class {
 		if (value instanceof Port) return this.#port(value);
 		if (value instanceof NativeRecord) {
 			this.#recordHeader(value);
-			return this.#elements(Array.from(value.fields.values()), depth);
+			return this.#elements(Array.from(value.fields.values()), depth, true);
 		}
 		if (isAtom(value)) return this.atom(atom(value.name));
 		if (node_util.types.isRegExp(value)) this.#countParts(regExpParts(value.source, value.flags));
@@ -3387,6 +3432,7 @@ var Encoder = class {
 		this.out.raw(bytes);
 	}
 	#plain(value, depth, label) {
+		rejectIterable(value);
 		if (seenRecords.any && label === void 0 && this.#ectoRecord(value, depth)) return;
 		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth + ANY_KEYS_EXTRA_DEPTH);
 		if (depth >= 2e3) throw tooDeep();
@@ -3397,7 +3443,6 @@ var Encoder = class {
 		let pairs = 0;
 		if (label !== void 0) {
 			pairs++;
-			this.#keysWritten++;
 			this.atom(label, true);
 			this.#term(recordOutline(value), depth + 1);
 		}
@@ -3408,13 +3453,9 @@ var Encoder = class {
 			if (stringKeys) {
 				this.#string(key);
 				keysWellFormed &&= key.isWellFormed();
-			} else {
-				this.#keysWritten++;
-				this.atom(keyAtom(key, depth, pairs), true);
-			}
+			} else this.atom(keyAtom(key, depth, pairs), true);
 			this.#term(value[key], depth + 1);
 		}
-		if (this.#isExact && (pairs === 0 || this.#keysWritten <= 64)) countLostItems(value);
 		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
 		this.parts += pairs;
 		out.patch32(at + 1, pairs);
@@ -3431,10 +3472,14 @@ var Encoder = class {
 		out.tag32(116, value.size);
 		const seen = value.size > 1 && !areSimpleKeys(value.keys()) ? new Set() : void 0;
 		let needsComparison = false;
+		let hasNilInKey = false;
 		for (const [key, element] of value) {
 			const from = out.position - out.start;
 			const marksWritten = this.#marksWritten;
-			this.#term(key, depth + 1);
+			const nilsWritten = this.#nilsWritten;
+			if (key === void 0) this.atom(UNDEFINED);
+			else this.#term(key, depth + 1);
+			hasNilInKey ||= this.#nilsWritten !== nilsWritten;
 			needsComparison ||= this.#marksWritten !== marksWritten;
 			if (this.forBeam && typeof key === "object" && hasOtherEncoding(key)) needsComparison = true;
 			else if (seen !== void 0) {
@@ -3444,7 +3489,7 @@ var Encoder = class {
 			}
 			this.#term(element, depth + 1);
 		}
-		if (needsComparison && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam);
+		if ((needsComparison || hasNilInKey) && distinct(value.keys(), this.types, hasNilInKey).length < value.size) throw duplicateKey(this.forBeam);
 	}
 	pid(value) {
 		const out = this.out;
@@ -3488,6 +3533,8 @@ var Encoder = class {
 		this.#term(oldUniq, depth + 1);
 		this.pid(pid);
 		const { markBytes, marks } = this;
+		const wasInFun = this.#isInFun;
+		this.#isInFun = true;
 		this.markBytes = false;
 		this.marks = "none";
 		try {
@@ -3495,6 +3542,7 @@ var Encoder = class {
 		} finally {
 			this.markBytes = markBytes;
 			this.marks = marks;
+			this.#isInFun = wasInFun;
 		}
 		out.patch32(at, out.position - out.start - at);
 	}
@@ -3508,8 +3556,8 @@ var Encoder = class {
 		for (const name of value.fields.keys()) this.atom(name);
 	}
 };
-function isByteList(list, keepsBigints) {
-	for (const item of list) if (typeof item === "bigint" ? keepsBigints || item < 0n || item > 255n : !isByte(item)) return false;
+function isByteList(list, marksBigints) {
+	for (const item of list) if (typeof item === "bigint" ? marksBigints || item < 0n || item > 255n : !isByte(item)) return false;
 	return true;
 }
 function isByte(item) {
@@ -3772,6 +3820,7 @@ function writeTerm(term, context) {
 	encoder.markBytes = false;
 	encoder.forBeam = false;
 	encoder.anyKeys = false;
+	encoder.isSnapshot = false;
 	cachedContext = context;
 	return bytes;
 }

@@ -3,6 +3,7 @@
 import { errorMessage, OptionError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { atom, Float, isAtom, parse, print, type Term } from '../erlang/term/index.ts'
+import { withUndefinedAtoms } from '../erlang/term/json-values.ts'
 import { OpaqueValue } from '../erlang/term/opaque-value.ts'
 import { isList } from '../erlang/term/term.ts'
 import { TokenReader } from '../erlang/term/token-reader.ts'
@@ -15,7 +16,7 @@ import { UsageError } from './usage-error.ts'
 
 /** @throws ParseError; UsageError */
 export function parseValue(text: string, { values }: OutputOptions): Term {
-  if (values !== 'json') return parse(text)
+  if (values !== 'json') return withUndefinedAtoms(parse(text))
   try {
     return JSON.parse(text, rejectUnsafeNumber)
   } catch (error) {

@@ -7,7 +7,7 @@ import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atomName } from '../erlang/term/atom.ts'
 import { EncodedTerm } from '../erlang/term/encoder.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
-import { entries, isList, isMapLike } from '../erlang/term/term.ts'
+import { entries, envelope, isList, isMapLike } from '../erlang/term/term.ts'
 import { typesOf, withTypes } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
@@ -167,10 +167,10 @@ export class StoreServer {
   #createHandlers(space: KeySpace): Record<string, RequestHandler<never[]>> {
     const { values } = space
     return {
-      get: { arity: [1], call: (key: Key) => this.#entry(space, key, (value) => tuple(OK, value)) },
+      get: { arity: [1], call: (key: Key) => this.#entry(space, key, (value) => envelope(OK, value)) },
       entry: {
         arity: [1],
-        call: (key: Key) => this.#entry(space, key, (value, version) => tuple(OK, value, version.toString())),
+        call: (key: Key) => this.#entry(space, key, (value, version) => envelope(OK, value, version.toString())),
       },
       has: {
         arity: [1],
@@ -208,7 +208,7 @@ export class StoreServer {
         arity: [2],
         call: async (name: Atom | string, args: Term) => {
           if (!isList(args)) throw invalidOption('args: expected a list of arguments')
-          return tuple(OK, (await this.#functions.run(isAtom(name) ? name.name : name, args)) as Term)
+          return envelope(OK, (await this.#functions.run(isAtom(name) ? name.name : name, args)) as Term)
         },
       },
     }
@@ -347,7 +347,7 @@ function eventTerm(event: WatchEvent): Term {
   if (event.type === 'synced') return atom('synced')
   const version = event.version.toString()
   if (event.type === 'delete') return tuple(atom('delete'), event.key, version)
-  return tuple(atom('put'), event.key, event.value, version)
+  return envelope(atom('put'), event.key, event.value, version)
 }
 
 /** Builds the reply to a failed request. Any error other than a TsunagiError comes from a distributed function. */

@@ -157,6 +157,12 @@ describeOtp('a connection to an Erlang node', (release) => {
     expect(late.code).toBe(1)
   })
 
+  it('rpc: sends undefined as that atom, and shows what the function prints and logs', async () => {
+    expect((await run('rpc', erl.name, 'erlang:atom_to_binary', '[undefined]')).text).toBe('<<"undefined">>')
+    expect((await run('rpc', erl.name, 'io:format', '["printed~n"]')).text).toContain('printed')
+    expect((await run('rpc', erl.name, 'logger:error', '["audited"]')).text).toContain('audited')
+  })
+
   it('nodes: lists visible and hidden nodes without the command itself', async () => {
     const visible = await scene.erl()
     const hidden = await scene.node()

@@ -44,7 +44,7 @@ describeOtp(
         expect(child.output).toEqual([
           '~U[2026-12-24 18:00:00.250Z]',
           '~D[2026-12-24]',
-          '[:undefined, nil]',
+          '[nil, nil]',
           '[ 1, 2 ]',
           'Elixir.DateTime',
         ])

@@ -38,7 +38,7 @@ describeOtp('a process that we run on a BEAM node', (release) => {
   let node: TestNode
 
   beforeAll(async () => {
-    ;[erl, node] = await scene.connected('erl', { mesh: false })
+    ;[erl, node] = await scene.connected('erl', { forwardOutput: true, mesh: false })
     await loadModule(erl, evaluator)
   })
 
@@ -121,7 +121,7 @@ describeOtp(
   (release) => {
     it('prints on our standard output, and logs to our logger', async () => {
       await using scene = await Scene.open(release)
-      const [elixir, node] = await scene.connected('elixir', { mesh: false })
+      const [elixir, node] = await scene.connected('elixir', { forwardOutput: true, mesh: false })
       expect(await node.rpc(elixir.name, 'Elixir.IO', 'puts', ['häl✓'])).toBe(atom('ok'))
       expect(await node.rpc(elixir.name, 'Elixir.IO', 'inspect', [{ a: 1 }])).toEqual({ a: 1 })
       expect(await node.rpc(elixir.name, 'Elixir.IO', 'gets', ['> '])).toBe(atom('eof'))
@@ -133,7 +133,7 @@ describeOtp(
 
     it('keeps the level and metadata of its log lines, except for structs', async () => {
       await using scene = await Scene.open(release)
-      const [elixir, node] = await scene.connected('elixir', { mesh: false })
+      const [elixir, node] = await scene.connected('elixir', { forwardOutput: true, mesh: false })
       await elixir.eval(`
         {:ok, _} = Application.ensure_all_started(:logger)
         Code.compile_string(~S'''

@@ -28,14 +28,14 @@ const SHOP = `
   end`
 
 describeOtp(
-  'with forwardOutput: false, an Elixir function',
+  'by default, an Elixir function',
   (release) => {
     const scene = Scene.forAll(release)
     let elixir: OtpNode
     let node: TestNode
 
     beforeAll(async () => {
-      ;[elixir, node] = await scene.connected('elixir', { forwardOutput: false, mesh: false })
+      ;[elixir, node] = await scene.connected('elixir', { mesh: false })
       await elixir.eval(`{:ok, _} = Application.ensure_all_started(:logger)\n${SHOP}\n:ok`)
     })
 
@@ -60,13 +60,13 @@ describeOtp(
     })
 
     it('prints and logs on its own node when its cast has to open the connection', async () => {
-      const other = await scene.node({ forwardOutput: false, mesh: false })
+      const other = await scene.node({ mesh: false })
       other.rpcCast(elixir.name, 'Elixir.Shop', 'report', ['first'])
       await expectReport('first')
     })
 
     it('starts tasks that can print, log and report their crash after the caller has left', async () => {
-      const caller = await scene.node({ forwardOutput: false, mesh: false })
+      const caller = await scene.node({ mesh: false })
       await caller.rpc(elixir.name, 'Elixir.Shop', 'start_task')
       await caller.leave()
       await sees(elixir, `:"${caller.name}" in Node.list(:connected)`, 'false')

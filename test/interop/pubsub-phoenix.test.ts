@@ -75,6 +75,14 @@ describeOtp(
         expect(pubsub.nodes()).toEqual([elixir.name])
       })
 
+      it('sends undefined as nil', async () => {
+        await theirs(`subscribe("${TOPIC}")`)
+        pubsub.broadcast(TOPIC, undefined)
+        pubsub.broadcast(TOPIC, { admin: undefined })
+        expect([await received(elixir), await received(elixir)]).toEqual(['nil', '%{admin: nil}'])
+        await theirs(`unsubscribe("${TOPIC}")`)
+      })
+
       it('subscribes and unsubscribes', async () => {
         const self = await openProcess(node)
         const other = pubsub.subscribe('other')

@@ -1,4 +1,5 @@
 /** @module-tag slow */
+
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import {
@@ -15,6 +16,7 @@ import {
   type Tuple,
   tuple,
 } from '../../src/erlang/term/index.ts'
+import { withUndefinedAtoms } from '../../src/erlang/term/json-values.ts'
 import { Oracle } from '../erlang/term/oracle.ts'
 import { arbitraryTerm } from '../support/arbitrary-term.ts'
 import { describeOtp } from '../support/releases.ts'
@@ -43,7 +45,7 @@ describeOtp('all terms', (release) => {
     const self = await openProcess(node)
     const terms = fc.sample(arbitraryTerm({ records, negativeZero }), { numRuns: 2000, seed })
     for (const [n, term] of terms.entries()) {
-      self.send({ name: 'echo', node: erl.name }, tuple(self.pid, n, term, encode(term)))
+      self.send({ name: 'echo', node: erl.name }, tuple(self.pid, n, withUndefinedAtoms(term), encode(term)))
     }
     for (const [n, term] of terms.entries()) {
       const [index, same, back] = (await self.receive()) as [number, boolean, Term]
@@ -113,7 +115,7 @@ describeOtp('all terms', (release) => {
       const [from, term, copy] = (await self.receive()) as [Pid, Term, Uint8Array]
       expect(bytes.equals(copy)).toBe(true)
       if (!equal(term, decode(bytes, exact))) expect.unreachable(`${print(decode(bytes, exact))}, seed ${seed}`)
-      self.send(from, tuple(term, copy))
+      self.send(from, tuple(withUndefinedAtoms(term), copy))
     }
     expect(await answer).toBe('{2000,[true]}')
   })

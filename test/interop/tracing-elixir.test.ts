@@ -46,7 +46,7 @@ function traceTests(release: Release, loadOpenTelemetry: (elixir: OtpNode) => Pr
   let seen: Term[] = []
 
   beforeAll(async () => {
-    ;[elixir, node] = await scene.connected('elixir', { tracing: tracing(true), mesh: false })
+    ;[elixir, node] = await scene.connected('elixir', { tracing: tracing(true), forwardOutput: true, mesh: false })
     shop = { name: 'Elixir.Shop', node: elixir.name }
     await elixir.eval('{:ok, _} = Application.ensure_all_started(:logger)')
     await loadOpenTelemetry(elixir)
@@ -100,8 +100,8 @@ function traceTests(release: Release, loadOpenTelemetry: (elixir: OtpNode) => Pr
     expect(exporter.getFinishedSpans().map(({ name }) => name)).toEqual(['Elixir.Shop:charge/0'])
   })
 
-  it('continues with forwardOutput: false, which leaves the log line on the Elixir node', async () => {
-    const other = await scene.node({ tracing: tracing(true), forwardOutput: false, mesh: false })
+  it('continues without forwardOutput, which leaves the log line on the Elixir node', async () => {
+    const other = await scene.node({ tracing: tracing(true), mesh: false })
     const headers = await other.rpc(elixir.name, 'Elixir.Shop', 'headers')
     const { traceId, spanId } = finishedSpan('Elixir.Shop:headers/0', SpanKind.CLIENT)
     expect(header(headers, 'traceparent')).toBe(`00-${traceId}-${spanId}-01`)

@@ -1,4 +1,5 @@
 // Like `codec-fuzz.test.ts`, for the messages of a link: with an atom cache, each frame depends on all earlier ones.
+
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import fc from 'fast-check'
@@ -6,6 +7,7 @@ import { beforeAll, describe, expect, it } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { SEND } from '../../src/erlang/link/control.ts'
 import { atom, Pid, type Term } from '../../src/erlang/term/index.ts'
+import { withUndefinedAtoms } from '../../src/erlang/term/json-values.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { LAST_RELEASE, releasedDirectory } from './build.ts'
@@ -52,6 +54,8 @@ class Link {
     const options = { stringKeys: false, markBytes: peerAtoms === undefined, nativeRecords: true }
     this.#writer = new codec.MessageWriter(new codec.Writer(16), { header: true }, cache, options)
     this.#writer.types = new codec.TypeRegistry(TYPES[0], 'a@host', silentLogger)
+    // The release marks a small bigint only on request. The current codec ignores this property.
+    Object.assign(this.#writer.types, { keepsBigints: true })
     this.#incoming = new codec.IncomingAtomCache()
     this.#decoder = new codec.Decoder()
     this.#decoder.types = this.#writer.types
@@ -64,7 +68,8 @@ class Link {
     try {
       writer.unused()
       writer.pid(RECEIVER)
-      writer.payload(payload)
+      // The release sends `undefined` to a BEAM node as the atom.
+      writer.payload(writer.forBeam ? withUndefinedAtoms(payload) : payload)
     } catch (error) {
       throw writer.fail(payload, error)
     }

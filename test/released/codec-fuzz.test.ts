@@ -1,6 +1,7 @@
 /** @module-tag slow */
 // The codec's shortcuts must be invisible: the same bytes, values and errors as in the last release. Links and stores use
 // settings that the package does not export, so this test loads the release's source.
+
 import { existsSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import fc from 'fast-check'
@@ -9,6 +10,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { noteRecord, type RecordMeta, setRecordMeta } from '../../src/erlang/term/ecto-records.ts'
 import { MAX_ENCODE_DEPTH } from '../../src/erlang/term/errors.ts'
 import { type Atom, atom, type DecodeOptions, type Term } from '../../src/erlang/term/index.ts'
+import { withUndefinedAtoms } from '../../src/erlang/term/json-values.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { LAST_RELEASE, releasedDirectory } from './build.ts'
@@ -35,7 +37,7 @@ const encoding = fc.record({
   stringKeys: fc.constantFrom(false, false, false, true),
   anyKeys: fc.boolean(),
   isExact: fc.boolean(),
-  types: fc.constantFrom(0, 0, 1, 2),
+  types: fc.constantFrom(0, 0, 1),
   /** Which atoms get a reference. A real cache leaves out those that collide or come too late. */
   references: fc.constantFrom('none', 'all', 'some'),
 })
@@ -116,21 +118,24 @@ class Side {
     const encoder = Object.assign(this.#encoder, settings, {
       markBytes: receiver === 'tsunagi',
       forBeam: receiver === 'beam',
-      types: this.#types[types],
+      // The release marks a small bigint only on request. The current codec ignores this property.
+      types: Object.assign(this.#types[types] as object, { keepsBigints: settings.marks === 'all' }),
       refs: references === 'none' ? undefined : { index, admit },
       sets: undefined,
     })
     // A small buffer has to grow in the middle of values.
     const { out } = encoder
     out.detach(16)
-    encoder.write((isExact ? new this.#codec.ExactValue(value) : value) as Term)
+    // The release sends `undefined` to a BEAM node as the atom.
+    const sent = receiver === 'beam' ? withUndefinedAtoms(value as Term) : value
+    encoder.write((isExact ? new this.#codec.ExactValue(sent) : sent) as Term)
     const bytes = out.detach(0)
     return { bytes, end: bytes.length, refs: encoder.refs && refs, admitted: [...admitted], sets: encoder.sets }
   }
 
   decode({ bytes, end, refs }: Message, options: DecodeOptions, limits?: { termDepth: number; termCount: number }) {
     const decoder = limits === undefined ? this.#decoder : new this.#codec.Decoder({}, limits)
-    Object.assign(decoder, { refs, refCount: refs?.length ?? 0, types: this.#types[2] })
+    Object.assign(decoder, { refs, refCount: refs?.length ?? 0, types: this.#types[1] })
     decoder.configure(options)
     // The message does not start its buffer, which does not start its memory.
     decoder.reset(Buffer.concat([Buffer.alloc(4), bytes]).subarray(1), 3, 3 + end)

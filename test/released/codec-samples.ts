@@ -51,7 +51,7 @@ const money = {
   decode: (it: unknown) => new Money(it),
 }
 const dateAsNumber = { is: (it: unknown) => it instanceof Date, encode: Number, decode: (it: number) => new Date(it) }
-export const TYPES = [{ money }, { money, BigInt }, { money, dateAsNumber }]
+export const TYPES = [{ money }, { money, dateAsNumber }]
 
 const yearStart = (year: number): number => new Date(0).setUTCFullYear(year)
 export const TIMESTAMP = new Date('2024-02-29T23:59:59.999Z')

@@ -1,10 +1,8 @@
 // The end of a turn: its changes to the state, the alarm and its effects pass to the record together, or are all undone.
 
 import { encodeStoredResult } from '../../calls/protocol/call-values.ts'
-import { warnOfLostItems } from '../../calls/protocol/lost-items.ts'
 import { discardResult, isAsyncIterable, openSource, toIterable } from '../../calls/streams/streams.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
-import { lostIterables } from '../../erlang/term/lost-items.ts'
 import type { ActorRecord } from '../records/record.ts'
 import { BackgroundWork } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
@@ -107,8 +105,5 @@ function snapshotResult({ name, outcome: result }: Turn, className: string, { ty
   const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
   if (isImmutable) return result
 
-  const lost = lostIterables.count
-  const encoded = encodeStoredResult(result, `${className}.${name}`, types)
-  warnOfLostItems(lost, { module: className, method: name }, types)
-  return encoded
+  return encodeStoredResult(result, `${className}.${name}`, types)
 }

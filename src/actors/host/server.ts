@@ -9,7 +9,7 @@ import type { From } from '../../erlang/process/from.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { atom, isAtom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
-import { isList } from '../../erlang/term/term.ts'
+import { envelope, isList } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -411,7 +411,7 @@ export class ActorServer {
         this.#call(address, method, args, { ...DEFAULT_CALL_SETTINGS, meta: snapshot, signals, isFromBeam: true }),
       )
       const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
-      from.reply(tuple(atom('ok'), value as Term))
+      from.reply(envelope(atom('ok'), value as Term))
     } catch (error) {
       const { name = 'Error', code = null } = error instanceof Error ? (error as NodeJS.ErrnoException) : {}
       from.reply(tuple(atom('error'), { name, message: errorMessage(error), code }))

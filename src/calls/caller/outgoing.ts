@@ -18,14 +18,12 @@ import { outcomeOf, type TargetKind } from '../../erlang/process/response-times.
 import * as timeouts from '../../erlang/process/timed-out-calls.ts'
 import { exact } from '../../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../../erlang/term/index.ts'
-import { lostIterables } from '../../erlang/term/lost-items.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import { noteCanceledCall } from '../context/cleanup-failures.ts'
 import { remainingMsOf } from '../context/current-call.ts'
 import { CANCELED, type CallEnd, SUCCEEDED } from '../protocol/call-scope.ts'
 import { encodeCallValue, explainUnsendable } from '../protocol/call-values.ts'
 import { noteCallFailure, restoreError } from '../protocol/errors.ts'
-import { warnOfLostItems } from '../protocol/lost-items.ts'
 import * as wire from '../protocol/wire.ts'
 import { StreamConsumer, WINDOW_BYTES, WINDOW_ITEMS } from '../streams/flow-control.ts'
 import { alreadyRead } from '../streams/source-guards.ts'
@@ -110,10 +108,7 @@ export class TypedCall extends CallAttempts implements Expiring {
           throw new TsunagiError('ERR_UNSUPPORTED', `${this.module}.${this.method} was not called: ${why}`)
         }
       }
-      const lost = lostIterables.count
-      const encoded = encodeCallValue(this.#uploads?.args ?? args, types)
-      warnOfLostItems(lost, this, types)
-      return encoded as unknown as Term
+      return encodeCallValue(this.#uploads?.args ?? args, types) as unknown as Term
     } catch (error) {
       this.#uploads?.close()
       throw explainUnsendable(error, `${this.module}.${this.method}`, 'arguments')

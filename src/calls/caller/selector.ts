@@ -324,6 +324,6 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
  *   strings.
  */
 function snapshot(args: readonly Term[], types: TypeRegistry, keys: EncodeOptions['keys'] = 'atoms'): readonly Term[] {
-  const { bytes } = encodeTerm(args, { forTsunagi: true, keys }, types)
+  const { bytes } = encodeTerm(args, { forTsunagi: true, isSnapshot: true, keys }, types)
   return decodeValue(bytes, { floats: 'exact', maps: keys === 'strings' ? 'map' : 'auto' }) as readonly Term[]
 }

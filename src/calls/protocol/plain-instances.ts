@@ -6,7 +6,6 @@ import { copyRecordMeta } from '../../erlang/term/ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH } from '../../erlang/term/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { toStruct } from '../../erlang/term/js-values.ts'
-import { countLostItems } from '../../erlang/term/lost-items.ts'
 import { SharedParts } from '../../erlang/term/shared-parts.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
@@ -52,7 +51,9 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
     // A promise, a stream or a proxy is a mistake, which must not arrive as a meaningless object.
     if (Symbol.toStringTag in value || Symbol.asyncIterator in value) return value
 
-    if (keepsFunctions) countLostItems(value)
+    // The encoder rejects an iterable literal, whose items a copy would lose.
+    if (keepsFunctions && Symbol.iterator in value) return value
+
     const result: Record<string, Term> = {}
     for (const [key, field] of Object.entries(value)) {
       if (keepsFunctions || typeof field !== 'function') setProperty(result, key, visit(field, key, `.${key}`) as Term)

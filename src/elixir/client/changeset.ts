@@ -1,4 +1,5 @@
 import { atomName } from '../../erlang/term/atom.ts'
+import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
 import { isList, isTuple, print, type Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { toCamelCase } from './names.ts'
@@ -55,7 +56,7 @@ export const changeset: Type = defineType({
   expected: 'a changeset from Elixir',
   accepts: (value) => isPlainObject(value) && structName(value) === 'Ecto.Changeset',
   matches: isChangeset,
-  encode: (_value, _encoding, original) => original,
+  encode: (_value, _encoding, original) => withUndefinedAtoms(original),
   decode(term, decode) {
     const errors = new Map<string, string[]>()
     collectErrors(term, '', errors, decode)

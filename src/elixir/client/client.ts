@@ -9,7 +9,6 @@ import type { LocalNode } from '../../node/local-node.ts'
 import { decode } from './convert.ts'
 import { completeStructs } from './defaults.ts'
 import { raisedError } from './exception.ts'
-import { warnOfRenamedKeys } from './given-params.ts'
 import { decodeResult } from './mismatch.ts'
 import { moduleAlias, moduleAtomText, toSnakeCase } from './names.ts'
 import { prepareCall, type Spec, spec } from './spec.ts'
@@ -97,8 +96,7 @@ export function createClient<Client extends object = UntypedClient>(
     const prepared = prepareCall([clauses].flat(), values)
     const { clause, args } = prepared
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
-    warnOfRenamedKeys(called, args, prepared.hasRenamedKeys)
-    await completeStructs({ called, module: moduleAtom, args }, (struct, name, given) => rpc(struct, name, given, true))
+    await completeStructs(args, (struct, name, given) => rpc(struct, name, given, true))
 
     try {
       return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), prepared, called)

@@ -34,7 +34,16 @@ export function list(item: Type = term): Type {
     encode(value, encoding, original) {
       const before = isList(original) ? original.map(present) : []
       // An appended item probably has the type of the first one.
-      return Array.from(value, (element, i) => encoding.encode(i, element, item, before[i < before.length ? i : 0]))
+      const replaced = (i: number): Term => before[i < before.length ? i : 0]
+      const isInPlace = (element: unknown, i: number): boolean =>
+        (typeof element === 'object' && element !== null) || Object.is(element, encoding.decode(before[i]))
+      const hasTypes = item !== term || before.length < 2
+      const isUnchanged = hasTypes || (value.length === before.length && value.every(isInPlace))
+      return Array.from(value, (element, i) =>
+        hasTypes || (isUnchanged && typeof element !== 'object')
+          ? encoding.encode(i, element, item, replaced(i))
+          : encoding.encodeMoved(i, element, replaced(i), before),
+      )
     },
     decode: (received, decode) =>
       remember(
@@ -113,8 +122,14 @@ export function set(item: Type = term): Type {
     },
     encode(value, encoding, original) {
       const before = receivedEntries(members(original) ?? {}, item, encoding.decode)
-      const [first] = entries(members(original) ?? {})
-      const terms = Array.from(value, (it, i) => encoding.encode(i, it, item, (before(it) ?? first)?.[0]))
+      const received = Array.from(entries(members(original) ?? {}), ([member]) => present(member))
+      // The members of a copy's set may only stand in for those that it arrived with.
+      const isCopy = received.length > 0 && lacksDefaults(original as object)
+      const terms = Array.from(value, (it, i) => {
+        const [known] = before(it) ?? []
+        if (item !== term || (known !== undefined && !isCopy)) return encoding.encode(i, it, item, known ?? received[0])
+        return encoding.encodeMoved(i, it, known, received)
+      })
       const map = new Map(terms.map((member) => [member, []]))
 
       // The other fields of a MapSet depend on the Elixir version.

@@ -1,21 +1,23 @@
 // The two conversions, and how they choose a type where none was declared.
+
 import { types } from 'node:util'
 import { describe } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { isAtom } from '../../erlang/term/atom.ts'
+import { equal } from '../../erlang/term/equal.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
+import { rejectIterable, rejectSubclassFields } from '../../erlang/term/lost-data.ts'
 import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, detectPrecision, naiveDateTime, time } from './calendar.ts'
 import { changeset } from './changeset.ts'
 import { isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
-import { allowExtraKeys } from './defaults.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
-import { isRestoredFrom, withOrigin } from './outline.ts'
-import { keyedData } from './params.ts'
-import { isSentAsStruct } from './plain-copies.ts'
+import { distinctForms, isRestoredFrom, outlineOf, withOrigin } from './outline.ts'
+import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
 import { knownStruct, range, struct } from './structs.ts'
 import { isRawTerm, structModule } from './terms.ts'
@@ -30,7 +32,7 @@ const anyResult = result()
 const anySet = set()
 const anyTuple = tuple()
 const anyDateTime = dateTime()
-const stringKeyedMap = record(string, keyedData)
+const stringKeyedMap = record(string, json)
 
 /** The structs that have a JavaScript counterpart. A time that replaces a received one keeps its precision. */
 const KNOWN_STRUCTS = new Map<string, (term: Term) => Type>([
@@ -72,12 +74,6 @@ function inferFromValue(value: unknown): Type | undefined {
   return [anySet, uri, exception].find((type) => type.accepts(value))
 }
 
-/** Where no type names its struct, a copy can have extra keys, like a struct after `Map.put/3`. */
-function openStruct(module: string): Type {
-  const type = knownStruct(module)
-  return { ...type, encode: (...args) => allowExtraKeys(type.encode(...args) as Map<Term, Term>) }
-}
-
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
 export const decode: Decode = createDecode()
 
@@ -97,10 +93,11 @@ export function createDecode(onSuspect?: () => void): Decode {
 export class ValueEncoder implements Encoding {
   readonly decode = decode
   readonly canAskNode: boolean
-  hasRenamedKeys = false
   readonly #steps: (string | number)[] = []
   /** The objects that contain the current value. */
   readonly #ancestors = new Set<unknown>()
+  /** One item of each form, by received collection. */
+  readonly #forms = new Map<readonly Term[], readonly Term[]>()
 
   constructor({ canAskNode = false } = {}) {
     this.canAskNode = canAskNode
@@ -122,11 +119,32 @@ export class ValueEncoder implements Encoding {
     }
   }
 
+  encodeMoved(index: number, value: unknown, original: Term, received: readonly Term[]): Term {
+    const hasOwnType = value === null || isRawTerm(value) || (findOrigin(value) ?? moduleOf(value)) !== undefined
+    if (hasOwnType) return this.encode(index, value, undefined, original)
+
+    const forms = getOrAdd(this.#forms, received, () => distinctForms(received, outlineOf))
+    const term = this.encode(index, value, undefined, original ?? forms[0])
+    if (forms.length < 2 || forms.every((it) => equal(this.encode(index, value, undefined, it), term))) return term
+    throw new EncodeError(
+      'the items of this collection have different Elixir types, and have changed, so the type of this one is unknown. ' +
+        'Declare the type, or write the item with atom(), float() or another helper, or a string as Buffer.from(…)',
+      `${this.#path()}[${index}]`,
+    )
+  }
+
+  checkRenamed(name: string, key: string): void {
+    // Calling a helper such as `params()` is how a program asks for the renaming.
+    if (!this.canAskNode) return
+    throw this.error(
+      `no schema says whether the key ${name} is data or means ${key}. Pass a Map to keep the keys. ` +
+        'To rename them, wrap the object in params() for string keys, or in toElixir() for atom keys',
+    )
+  }
+
   encodeFirst(value: unknown, candidates: readonly Type[], original: Term): Term {
     let firstError: unknown
-    const { hasRenamedKeys } = this
     for (const type of candidates) {
-      this.hasRenamedKeys = hasRenamedKeys
       try {
         return type.encode(value, this, original)
       } catch (error) {
@@ -149,6 +167,8 @@ export class ValueEncoder implements Encoding {
   #convert(value: unknown, declared: Type | undefined, replaced: Term): Term {
     if (isRawTerm(value)) return value as Term
     if (isRestoredFrom(replaced, value)) return replaced
+    if (typeof value === 'object' && value !== null)
+      (isPlainObject(value) ? rejectIterable : rejectSubclassFields)(value)
     const origin = findOrigin(value)
     const original = origin === undefined ? replaced : origin.term
     if (replaced !== undefined && original === replaced && isUnchanged(value, replaced, declared)) return replaced
@@ -166,10 +186,7 @@ export class ValueEncoder implements Encoding {
   /** A new value takes the type of the term that it replaces, if it fits: `'member'` in place of `:admin` is an atom. */
   #infer(value: unknown, replaced: Term): Type | undefined {
     const module = moduleOf(value)
-    if (module !== undefined) {
-      const isStruct = replaced !== undefined || isSentAsStruct(value, 'untyped')
-      return isStruct ? openStruct(module) : anyObject
-    }
+    if (module !== undefined) return knownStruct(module)
 
     const previous = replaced === undefined ? undefined : inferFromTerm(replaced)
     return previous?.accepts(value) ? previous : inferFromValue(value)

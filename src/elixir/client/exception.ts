@@ -1,13 +1,14 @@
 import { inspect, types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { atomName } from '../../erlang/term/atom.ts'
+import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
 import { isList, isTuple, type Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
 import { findOrigin, remember } from './origin.ts'
 import { chardata } from './scalars.ts'
 import { struct } from './structs.ts'
-import { atomFields, field, isLostField, keywordGet, structModule, structTerm } from './terms.ts'
+import { atomFields, field, keywordGet, structModule, structTerm } from './terms.ts'
 import { type Decode, defineType, type Type } from './type.ts'
 
 /**
@@ -48,12 +49,13 @@ export const exception: Type = defineType<Error, Term>({
   accepts: (value) => value instanceof Error || types.isNativeError(value),
   matches: isException,
   encode: (value) =>
-    findOrigin(value)?.term ?? structTerm('Elixir.RuntimeError', { __exception__: true, message: value.message }),
+    withUndefinedAtoms(
+      findOrigin(value)?.term ?? structTerm('Elixir.RuntimeError', { __exception__: true, message: value.message }),
+    ),
   decode(term, decode) {
     const module = structModule(term) as string
-    let { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
+    const { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
     const fields = Object.fromEntries(Object.entries(rest))
-    if (isLostField(field(term, 'value'))) message = 'a copy has lost a redacted field. Load the record again'
     const text = typeof message === 'string' ? message : describeFields(moduleAlias(module), fields)
     return remember(new ElixirError(moduleAlias(module), text, fields), term, exception)
   },

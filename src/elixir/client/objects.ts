@@ -1,12 +1,13 @@
 // Keyword lists and maps with atom keys. Like structs, both are objects with camelCase properties.
+
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName } from '../../erlang/term/atom.ts'
+import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { keyFor, optionAliases, propertyNames, toCamelCase } from './names.ts'
-import { remember } from './origin.ts'
-import { isSentAsStruct } from './plain-copies.ts'
+import { moduleOf, remember } from './origin.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
 import {
   term as anyTerm,
@@ -119,13 +120,16 @@ export function object(fields?: Fields, rest?: Type): Type {
     },
     encode(value, encoding, original) {
       // A struct is a map too.
-      if (isSentAsStruct(value, 'untyped')) return encoding.encode('', value)
+      if (moduleOf(value) !== undefined) return encoding.encode('', value)
       const before = (isBareMap(original) && atomFields(original)) || NO_FIELDS
-      const converted = converter.encode(definedEntries(value), encoding, before)
-      // Keys that were received in snake_case only get their own spelling back.
-      if (fields === undefined && [...converted.keys()].some((key) => !Object.hasOwn(value, key) && !before.has(key)))
-        encoding.hasRenamedKeys = true
-      return atomMap(converted)
+      const properties = definedEntries(value)
+      const names = converter.names(before)
+      for (const [name] of fields === undefined ? properties : []) {
+        const key = keyFor(name, names)
+        // Keys that were received in snake_case only get their own spelling back.
+        if (key !== name && !before.has(key)) encoding.checkRenamed(name, key)
+      }
+      return atomMap(converter.encode(properties, encoding, before))
     },
     decode: (term, decode) => remember(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type),
   })
@@ -188,7 +192,7 @@ export function keyword(fields?: Fields, rest?: Type): Type {
       // Received pairs keep their order, and repeated keys, which the object does not show, are kept too.
       const pairs = before.flatMap((pair) => {
         const key = atomName(pair[0]) as string
-        if (!pending.has(key)) return keys.has(key) ? [pair] : []
+        if (!pending.has(key)) return keys.has(key) ? [withUndefinedAtoms(pair)] : []
         const updated = tuple(pair[0], pending.get(key))
         pending.delete(key)
         return [updated]

@@ -33,17 +33,7 @@ import { needsDefaults } from './defaults.ts'
 import { keyFor, propertyNames, toCamelCase } from './names.ts'
 import { findOrigin, moduleOf, remember } from './origin.ts'
 import { float } from './scalars.ts'
-import {
-  atomFields,
-  atomMap,
-  field,
-  isBareMap,
-  isInteger,
-  isLostField,
-  isNotLoaded,
-  structModule,
-  structTerm,
-} from './terms.ts'
+import { atomFields, atomMap, field, isBareMap, isInteger, isNotLoaded, structModule, structTerm } from './terms.ts'
 import type { Encoding, Type } from './type.ts'
 import { uri } from './uri.ts'
 
@@ -54,9 +44,6 @@ type PairOutline = readonly ['tuple', key: Outline, value: Outline]
 
 /** A prime, so that a `Date` that has moved by a round amount gets another checksum. */
 const CHECKSUM_MODULUS = 999_983
-
-/** Bounds the search for the outlines of items that have moved: the number of items times their distinct forms. */
-const MAX_ATTEMPTS = 500_000
 
 const anyDateTime = dateTime()
 
@@ -72,7 +59,7 @@ const STRING_STRUCTS = new Map<string, readonly [type: Type, sample: string]>([
 /** The outline of a struct with these fields, as JSON. */
 export function outlineStruct(fields: ReadonlyMap<string, Term>, redacted: ReadonlySet<string> | undefined): string {
   const outlines = Array.from(fields, ([key, term]) => {
-    if (isLostField(term) || (redacted?.has(key) && term !== null)) return [key, 'redacted']
+    if (redacted?.has(key) && term !== null) return [key, 'redacted']
     if (isNotLoaded(term)) return [key, atomName(field(term, '__cardinality__'))]
     const hints = hintsFor(term)
     return [key, hints.length === 0 ? outlineOf(term) : ['hints', outlineOf(term), ...hints]]
@@ -86,7 +73,7 @@ export function copiedOutlines(value: object): ReadonlyMap<string, Outline> | un
   return json === undefined ? undefined : new Map(Object.entries<Outline>(JSON.parse(json)))
 }
 
-function outlineOf(term: Term): Outline {
+export function outlineOf(term: Term): Outline {
   if (term === null) return 'n'
   if (typeof term === 'boolean') return 'b'
   if (typeof term === 'string' || isBytes(term)) return 's'
@@ -132,7 +119,7 @@ function hint(kind: string, value: unknown): number {
 
 /**
  * The items of a list can have different types in the same place that look alike in JavaScript, such as a string and a
- * decimal, or 1 and 2.0. Once the program has moved the items, only a checksum of each such value tells its type.
+ * decimal, or 1 and 2.0. Only a checksum of each such value shows that the program has moved the items.
  */
 function hintsFor(root: Term): number[] {
   if (typeof root !== 'object') return []
@@ -183,19 +170,20 @@ function dateTimesIn(outline: unknown): unknown[][] {
   return outline[0] === 'DateTime' ? [outline.slice(1)] : outline.flatMap(dateTimesIn)
 }
 
-/** The outlines that differ in more than their times. */
-function distinctForms(outlines: readonly Outline[]): Outline[] {
-  const form = (outline: Outline): string => JSON.stringify(outline, (_, it) => (it[0] === 'DateTime' ? it[0] : it))
-  return [...new Map(outlines.map((it) => [form(it), it])).values()]
+/** An outline without its atoms' names and its times. A map's keys stay, because they select the types of its values. */
+function formOf(outline: Outline): unknown {
+  if (typeof outline === 'string') return outline.startsWith(':') ? ':' : outline
+  const [kind, ...parts] = outline as Outline[]
+  if (kind === 'map') return (parts as PairOutline[]).map(([, key, item]) => [key, formOf(item)])
+  return kind === 'list' || kind === 'set' || kind === 'tuple' ? [kind, ...parts.map(formOf)] : kind
 }
 
-/** One attempt to restore a value. */
-interface Attempt {
-  readonly term: Term
-  /** How many of its parts did not fit the outline. */
-  readonly misfits: number
-  /** How many of its parts have a hint that confirms their type. */
-  readonly confirmed: number
+/** One item of each form, except `nil`. */
+export function distinctForms<Item>(items: readonly Item[], outline: (item: Item) => Outline): Item[] {
+  const forms = new Map<string, Item>()
+  for (const item of items) getOrAdd(forms, JSON.stringify(formOf(outline(item))), () => item)
+  forms.delete('"n"')
+  return [...forms.values()]
 }
 
 /**
@@ -207,22 +195,28 @@ interface Attempt {
 export class RestoredField {
   /** Whether `term` contains other copies or sets, which still lack their defaults. */
   hasStructs = false
+  /** Whether a `Map` has changed, whose entries the outline tells apart only by their position. */
+  hasMovedEntries = false
   readonly term: Term
   readonly #name: string
   readonly #encoding: Encoding
   /** The details of each `DateTime` in the field by its checksum, so that they follow an item that has moved. */
   readonly #dateTimes: ReadonlyMap<unknown, readonly unknown[]>
-  readonly #hints: ReadonlySet<unknown>
   #misfits = 0
-  #confirmed = 0
+  /** Whether items have moved, although each fits the outline in its new position. */
+  #hasMovedItems = false
 
   constructor(name: string, value: unknown, outline: Outline, encoding: Encoding) {
     this.#name = name
     this.#encoding = encoding
     this.#dateTimes = new Map(dateTimesIn(outline).map((parts) => [parts[2], parts]))
     const [inner, ...hints] = outline[0] === 'hints' ? outline.slice(1) : [outline]
-    this.#hints = new Set(hints)
     this.term = this.#restore(value, inner as Outline)
+    if (hints.length === 0) return
+
+    const found = new Set<unknown>(hintsFor(this.term))
+    this.#hasMovedItems = found.size !== hints.length || hints.some((it) => !found.has(it))
+    if (this.#hasMovedItems) this.term = this.#restore(value, inner as Outline)
   }
 
   get fits(): boolean {
@@ -246,7 +240,6 @@ export class RestoredField {
     if (typeof value === 'object' && value !== null && isTermObject(value)) return value as Term
     const [kind, ...parts] = (typeof outline === 'string' ? [outline] : outline) as [string, ...unknown[]]
     const items = parts as Outline[]
-    this.#confirm(kind, value)
     const text = STRING_STRUCTS.get(kind)
     if (text !== undefined) return this.#stringStruct(value, ...text, parts[0])
 
@@ -275,17 +268,13 @@ export class RestoredField {
         return needsDefaults(structTerm('Elixir.MapSet', { map: new Map(members.map((it) => [it, []])) }))
       }
       case 'map': {
-        const pairs = isMap(value) ? this.#items([...value], items) : this.#properties(value, items as PairOutline[])
+        const pairs = isMap(value) ? this.#entries([...value], items) : this.#properties(value, items as PairOutline[])
         // The stand-in for an added entry repeats another key, and must not replace that key's entry.
         return new Map((this.fits ? pairs : pairs.toReversed()) as [Term, Term][])
       }
       default:
         return this.#named(value, kind.charAt(0), kind.slice(1))
     }
-  }
-
-  #confirm(kind: string, value: unknown): void {
-    if (this.#hints.size > 0 && isJsonScalar(value) && this.#hints.has(hint(kind, value))) this.#confirmed++
   }
 
   #named(value: unknown, sigil: string, name: string): Term {
@@ -313,37 +302,34 @@ export class RestoredField {
     return isKeywordList ? this.#properties(value, outlines) : this.#each(value, outlines)
   }
 
-  /** The program may have moved the items, so each gets the outline that fits best. Its position breaks a tie. */
+  /** The stand-in for a changed list also has an item of each form, which lets `encodeMoved` notice an ambiguous item. */
   #items(values: readonly unknown[], outlines: readonly Outline[]): Term[] {
-    if (outlines.length === 0) return this.#each(values, outlines)
-    const attempts = Array.from(values, (it, i) => this.#attempt(it, (outlines[i] ?? outlines[0]) as Outline))
-    const isInPlace = values.length === outlines.length && attempts.every((it) => it.misfits === 0)
-    let forms = outlines.length === 1 || (isInPlace && this.#hints.size === 0) ? [] : distinctForms(outlines)
-    if (forms.length * values.length > MAX_ATTEMPTS) {
-      if (!isInPlace) throw this.#encoding.error(`${this.#name} has too many kinds of items to be changed in a copy`)
-      forms = []
-    }
-
-    return attempts.map((inPlace, i) => {
-      let best = inPlace
-      for (const form of forms) {
-        if (best.misfits === 0 && this.#hints.size === 0) break
-        const other = this.#attempt(values[i], form)
-        if ((best.misfits - other.misfits || other.confirmed - best.confirmed) > 0) best = other
-      }
-      this.#misfits += best.misfits
-      this.#confirmed += best.confirmed
-      return best.term
+    const forms = distinctForms(outlines, (it) => it)
+    const before = this.#misfits
+    const items = Array.from(values, (value, i) => {
+      const outline = outlines[i] === undefined || outlines[i] === 'n' ? forms[0] : outlines[i]
+      return value === null ? null : this.#restore(value, outline ?? 'n')
     })
+    if (forms.length < 2 || this.#isInPlace(values, outlines, before)) return items
+
+    this.#misfits++
+    return [...items, ...forms.map((it) => this.#restore(undefined, it))]
   }
 
-  #attempt(value: unknown, outline: Outline): Attempt {
-    const [misfits, confirmed] = [this.#misfits, this.#confirmed]
-    const term = this.#restore(value, outline)
-    const attempt = { term, misfits: this.#misfits - misfits, confirmed: this.#confirmed - confirmed }
-    this.#misfits = misfits
-    this.#confirmed = confirmed
-    return attempt
+  #entries(pairs: readonly unknown[], outlines: readonly Outline[]): Term[] {
+    if (outlines.length === 0) return this.#each(pairs, outlines)
+    const before = this.#misfits
+    const terms = pairs.map((pair, i) => this.#restore(pair, (outlines[i] ?? outlines[0]) as Outline))
+    const isMixed = new Set(outlines.map((it) => JSON.stringify(it))).size > 1
+    if (isMixed && !this.#isInPlace(pairs, outlines, before)) {
+      this.#misfits++
+      this.hasMovedEntries = true
+    }
+    return terms
+  }
+
+  #isInPlace(values: readonly unknown[], outlines: readonly Outline[], misfitsBefore: number): boolean {
+    return !this.#hasMovedItems && values.length === outlines.length && this.#misfits === misfitsBefore
   }
 
   /** The pairs of a map or a keyword list that became an object. */
@@ -363,7 +349,6 @@ export class RestoredField {
   }
 
   #json(value: unknown, ancestors: readonly unknown[]): Term {
-    this.#confirm(typeof value === 'string' ? 's' : isInteger(value) ? 'i' : 'f', value)
     if (isJsonScalar(value)) return value as Term
     if (ancestors.includes(value)) return this.#standIn(null)
     const path = [...ancestors, value]

@@ -5,13 +5,11 @@ import { entries, isList, isMapLike, type Term } from '../../erlang/term/term.ts
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
 import { definedEntries, isArray, list, record } from './collections.ts'
-import { needsJsonEncoder } from './defaults.ts'
 import { keyFor, propertyNames } from './names.ts'
-import { findOrigin } from './origin.ts'
+import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, RestoredField } from './outline.ts'
-import { isSentAsStruct, warnOfPlainCopy } from './plain-copies.ts'
 import { atom, string } from './scalars.ts'
-import { present, structModule } from './terms.ts'
+import { present } from './terms.ts'
 import { defineType, type Encoding, type Type, term } from './type.ts'
 import { union } from './unions.ts'
 
@@ -71,38 +69,24 @@ function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => bo
   return type
 }
 
-function verbatim(value: object, encoding: Encoding, original: Term, items = keyedData): Map<Term, Term> {
+function verbatim(value: object, encoding: Encoding, original: Term): Map<Term, Term> {
   const before = (key: unknown): Term => (isMap(original) ? original.get(key as Term) : undefined)
   const pairs = isMap(value) ? [...value].filter(([, item]) => item !== undefined) : definedEntries(value)
   return new Map(
-    pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, items, before(key))]),
+    pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, json, before(key))]),
   )
 }
 
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */
 function hasReceivedForm(value: unknown): boolean {
   const received = findOrigin(value)?.term
-  if (received === undefined) return isSentAsStruct(value, 'params')
+  if (received === undefined) return moduleOf(value) !== undefined
   if (types.isDate(value) || (isArray(value) && isList(received))) return false
   return !isMapLike(received) || [...entries(received)].length > 0
 }
 
-/** Data whose keys are sent as strings, without changing their case. It can contain structs. */
-export const keyedData: Type = stringKeyed(verbatim, hasReceivedForm)
-
-/** Only the node knows whether it can encode a copy's struct as JSON, so the client is given both forms. */
-function jsonObject(value: object, encoding: Encoding, original: Term): Term {
-  if (!isSentAsStruct(value, 'params')) return verbatim(value, encoding, original, json)
-  const struct = encoding.encode('', value) as Map<Term, Term>
-  if (structModule(original) !== undefined) return struct
-  return needsJsonEncoder(struct, () => {
-    warnOfPlainCopy(value, 'has no JSON encoder')
-    return verbatim(value, encoding, undefined, json)
-  })
-}
-
-/** Free-form data, as in an Ecto `:map` field. Keys are sent as strings, without changing their case. */
-export const json: Type = stringKeyed(jsonObject, (value) => findOrigin(value) !== undefined && hasReceivedForm(value))
+/** Free-form data, as in an Ecto `:map` field. Keys are sent as strings, without changing their case. It can contain structs. */
+export const json: Type = stringKeyed(verbatim, hasReceivedForm)
 
 /** The values in an Ecto `:map` field. Unlike `json`, it also keeps the spelling of the atom keys that it receives. */
 export const data: Type = {
@@ -122,7 +106,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
   return new Map(
     definedEntries(value).map(([name, given]) => {
       const key = keyFor(name, keys)
-      if (schema === undefined && key !== name) encoding.hasRenamedKeys = true
+      if (schema === undefined && key !== name) encoding.checkRenamed(name, key)
       const declared = Object.hasOwn(fields, key) ? fields[key] : undefined
       const type = declared === undefined ? anyParams : forField(declared)
 
@@ -138,9 +122,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
 
 /** The keys inside an embed or an association are field names. Inside any other field, they are data. */
 function forField(type: Type): Type {
-  if (type.fields?.() !== undefined) return forSchema(type)
-  // A field that also takes strings is not a `:map` column, and its custom type may want the struct.
-  return type.accepts('') ? keyedData : json
+  return type.fields?.() === undefined ? json : forSchema(type)
 }
 
 /** `cast/4` rejects structs, so the fields of a received struct are sent as params too. */
@@ -152,10 +134,11 @@ function forSchema(schema: Type): Type {
 }
 
 /**
- * `map()`: an object. Its camelCase keys are sent as snake_case strings at every level, and dates as ISO 8601 strings. A `Map`
- * and its contents keep their keys.
+ * `map()`: an object, sent with string keys at every level, and with dates as ISO 8601 strings. A `Map` and its contents keep
+ * their keys.
  *
- * @param schema the struct that the params are cast to. With it, the keys inside `:map` fields keep their case.
+ * @param schema the struct that the params are cast to. Its fields are sent in snake_case, and the keys inside `:map` fields
+ *   keep their case. Without it, a client rejects camelCase keys.
  */
 export function params(schema?: Type): Type {
   const content = schema === undefined ? anyParams : forSchema(schema)

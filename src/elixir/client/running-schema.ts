@@ -9,7 +9,7 @@ import { date, dateTime, naiveDateTime, time } from './calendar.ts'
 import { list, record } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { isCopy } from './defaults.ts'
-import { keyedData } from './params.ts'
+import { json } from './params.ts'
 import { type CallElixir, hasAtoms, isColumn } from './record-meta.ts'
 import { float, literal, string } from './scalars.ts'
 import { field, isRawTerm, tuplesIn } from './terms.ts'
@@ -21,7 +21,7 @@ const COLUMN_TYPES = new Map<string | undefined, Type>([
   ['date', date],
   ['decimal', decimal],
   ['float', float],
-  ['map', record(string, keyedData)],
+  ['map', record(string, json)],
   ['naive_datetime', naiveDateTime('second')],
   ['naive_datetime_usec', naiveDateTime('microsecond')],
   ['string', string],
@@ -51,9 +51,9 @@ function toColumn(reflection: Term): Column | undefined {
     return { type: literal(...tuplesIn(field(params, 'mappings')).map(([name]) => String(name))), isEnum: true }
   }
 
-  const { type = keyedData, isEnum = false } = toColumn(inner) ?? {}
+  const { type = json, isEnum = false } = toColumn(inner) ?? {}
   if (atomName(tag) === 'map') return { type: record(string, nullable(type)), isEnum }
-  return type === keyedData ? undefined : { type: list(nullable(type)), isEnum }
+  return type === json ? undefined : { type: list(nullable(type)), isEnum }
 }
 
 /** Undefined unless the module is an Ecto schema, and the field is a column that needs a conversion. */

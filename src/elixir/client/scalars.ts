@@ -1,8 +1,10 @@
 // Numbers, atoms, text and the terms that JavaScript only passes along.
+
 import { isUtf8 } from 'node:buffer'
 import { inspect } from 'node:util'
 import { atomName, atom as toAtom } from '../../erlang/term/atom.ts'
 import { Pid, Port, Reference } from '../../erlang/term/identifiers.ts'
+import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
 import {
   ExternalFun,
   Float,
@@ -187,7 +189,7 @@ export function opaque(name: string): Type {
     expected: `a ${name} from Elixir`,
     accepts: (value) => value instanceof Opaque && value.type === name,
     matches: () => true,
-    encode: (value) => value.term,
+    encode: (value) => withUndefinedAtoms(value.term),
     decode: (term) => new Opaque(name, term),
   })
 }

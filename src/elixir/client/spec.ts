@@ -38,8 +38,6 @@ export interface PreparedCall {
   readonly args: readonly Term[]
   /** The type of each argument. */
   readonly types: readonly Type[]
-  /** Whether the keys of an object that has no schema were converted to snake_case. */
-  readonly hasRenamedKeys: boolean
 }
 
 function takes({ parameters }: Spec, count: number): boolean {
@@ -64,7 +62,7 @@ export function prepareCall(clauses: readonly Spec[], given: readonly unknown[])
     const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
     try {
       const args = values.map((value, i) => encoder.encode(i, value, types[i]))
-      return { clause, types, args, hasRenamedKeys: encoder.hasRenamedKeys }
+      return { clause, types, args }
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
       firstError ??= error

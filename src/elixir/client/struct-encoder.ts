@@ -6,29 +6,23 @@
 //
 // A changed field is converted in the same way for an original and its copy: by its declared type, or else by the
 // running schema, or else like the term that it replaces.
+
 import { warnOnce } from '../../base/options.ts'
 import { atom, isAtom } from '../../erlang/term/atom.ts'
 import { equal } from '../../erlang/term/equal.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
+import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
+import { redactedFields } from '../../erlang/term/redaction.ts'
 import { isList, type Term } from '../../erlang/term/term.ts'
 import { isArray } from './collections.ts'
-import { type FieldCheck, needsChecks, needsDefaults } from './defaults.ts'
+import { describeLostFields, type FieldCheck, needsChecks, needsDefaults } from './defaults.ts'
 import { keyFor, moduleAlias } from './names.ts'
 import type { FieldConverter } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, type Outline, RestoredField } from './outline.ts'
 import { type CallElixir, copiedMeta } from './record-meta.ts'
 import { createsAtoms, fetchColumn } from './running-schema.ts'
-import {
-  atomFields,
-  atomMap,
-  dataFields,
-  HIDDEN_FIELDS,
-  isRawTerm,
-  LOST_FIELD,
-  structModule,
-  structTerm,
-} from './terms.ts'
+import { atomFields, atomMap, dataFields, HIDDEN_FIELDS, isRawTerm, structModule, structTerm } from './terms.ts'
 import { term as anyTerm, type Encoding, type Type } from './type.ts'
 
 type Property = [name: string, value: unknown]
@@ -73,7 +67,10 @@ export class StructEncoder {
       if (!before.has(key)) throw this.#unknownField(key)
       return [key, this.#convert(key, [name, item], before.get(key), warnOfNewAtom)] as const
     })
-    return needsChecks(atomMap([...(atomFields(received) ?? []), ...given]), this.#checks)
+    const fields = new Map(given)
+    for (const [key, term] of atomFields(received) ?? [])
+      if (!fields.has(key)) fields.set(key, withUndefinedAtoms(term))
+    return needsChecks(atomMap(fields), this.#checks)
   }
 
   #copy(value: object, properties: readonly Property[]): Map<Term, Term> {
@@ -93,6 +90,13 @@ export class StructEncoder {
       }),
     )
 
+    const missing = [...(outlines ?? [])].filter(([key]) => !given.has(key))
+    const lost = missing.flatMap(([key, outline]) => (outline === 'redacted' ? [key] : []))
+    if (lost.length > 0) throw this.#encoding.error(describeLostFields(this.#module, lost))
+    // The outline of any other redacted field says that it was nil, which may not be its default.
+    for (const [key, outline] of missing)
+      if (outline === 'n' && redactedFields.get(this.#module)?.has(key)) given.set(key, null)
+
     const meta = copiedMeta(value, this.#module)
     const placeholders = outlines ? this.#placeholders(outlines, meta).filter(([key]) => !given.has(key)) : []
     return needsDefaults(atomMap([...given, ...placeholders, ['__struct__', atom(this.#module)]]), {
@@ -105,7 +109,6 @@ export class StructEncoder {
   #placeholders(outlines: ReadonlyMap<string, Outline>, meta: object | undefined): [string, Term][] {
     const schema = atom(this.#module)
     const fields = Array.from(outlines, ([key, outline]): [string, Term] => {
-      if (outline === 'redacted') return [key, LOST_FIELD]
       if (outline !== 'one' && outline !== 'many') return [key, null]
       const association = { __field__: atom(key), __owner__: schema, __cardinality__: atom(outline) }
       return [key, structTerm('Elixir.Ecto.Association.NotLoaded', association)]
@@ -115,7 +118,12 @@ export class StructEncoder {
   }
 
   #restore(key: string, property: Property, outline: Outline): Term {
-    const { term, fits } = new RestoredField(...property, outline, this.#encoding)
+    const { term, fits, hasMovedEntries } = new RestoredField(...property, outline, this.#encoding)
+    if (hasMovedEntries && this.#declared(key) === undefined) {
+      throw this.#encoding.error(
+        `the Map in ${property[0]} has entries of different Elixir types, and has changed in a copy. Load the record again`,
+      )
+    }
     if (!fits) return this.#convert(key, property, term)
 
     // A stored copy can outlive a deploy that removes an enum value, or turns a string column into an enum. The client
@@ -138,19 +146,31 @@ export class StructEncoder {
     try {
       return this.#convert(key, property, undefined)
     } catch (error) {
-      if (!(error instanceof EncodeError)) throw error
-      this.#checks.set(key, async (call) => {
-        const term = await this.#byColumn(key, property, undefined, call)
-        if (term === undefined) throw error
-        return term
-      })
-      return null
+      return this.#askSchema(key, property, undefined, error)
     }
+  }
+
+  /** Lets the running schema convert a value that has failed with `error`. Returns a placeholder until then. */
+  #askSchema(key: string, property: Property, received: Term, error: unknown): Term {
+    if (!(error instanceof EncodeError) || !this.#encoding.canAskNode) throw error
+    this.#checks.set(key, async (call) => {
+      const term = await this.#byColumn(key, property, received, call)
+      if (term === undefined) throw error
+      return term
+    })
+    return null
   }
 
   #convert(key: string, [name, value]: Property, received: Term, onNewAtom = rejectNewAtom): Term {
     const declared = this.#declared(key)
-    const term = this.#encoding.encode(name, value, declared, received)
+    let term: Term
+    try {
+      term = this.#encoding.encode(name, value, declared, received)
+    } catch (error) {
+      if (declared !== undefined) throw error
+      return this.#askSchema(key, [name, value], received, error)
+    }
+
     const keepsKind = term === received || (typeof term !== 'object' && typeof term === typeof received)
     const isCertain = declared !== undefined || keepsKind || value === null || typeof value === 'boolean'
     if (isCertain || isRawTerm(value) || moduleOf(value) !== undefined) return term

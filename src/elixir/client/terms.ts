@@ -53,16 +53,9 @@ export function structModule(term: Term): string | undefined {
   return module === undefined ? undefined : atomName(module)
 }
 
-/** Stands for a redacted value that a copy has lost. It has no JSON encoder, so Ecto cannot store it even in an embed. */
-export const LOST_FIELD: Term = { __struct__: atom('Elixir.Tsunagi.LostField') }
-
-export function isLostField(term: Term): boolean {
-  return structModule(term) === 'Elixir.Tsunagi.LostField'
-}
-
-/** Whether a term is a placeholder for an association that is not loaded, or for a lost field. */
+/** Whether a term is the placeholder for an association that is not loaded. */
 export function isNotLoaded(term: Term): boolean {
-  return isLostField(term) || structModule(term) === 'Elixir.Ecto.Association.NotLoaded'
+  return structModule(term) === 'Elixir.Ecto.Association.NotLoaded'
 }
 
 /** Whether a term is a map but not a struct. */

@@ -51,10 +51,17 @@ export interface Encoding {
   readonly decode: Decode
   /** Whether a client will check the structs against the running node before it sends them. */
   readonly canAskNode?: boolean
-  /** Set when the key of an object that has no schema is sent in another spelling. */
-  hasRenamedKeys?: boolean
+  /** Called before a key of an object that has no schema is sent in another spelling. @throws EncodeError in a client's call */
+  checkRenamed(name: string, key: string): void
   /** Converts a nested value. `step` extends the path in error messages: an index, a property, or '' for neither. */
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term
+  /**
+   * Converts an untyped item of a collection that the program has changed, so that its position no longer tells its type.
+   *
+   * @param received the items that the collection arrived with
+   * @throws EncodeError if they suggest different terms for the value
+   */
+  encodeMoved(index: number, value: unknown, original: Term, received: readonly Term[]): Term
   /** Converts a value with the first type that fits. Throws the first type's error if none does. */
   encodeFirst(value: unknown, types: readonly Type[], original: Term): Term
   /** Creates an `EncodeError` with the current path. */

@@ -31,7 +31,7 @@ function suggestions(apis: readonly ModuleApi[]): string[] {
     .map(([callee, count]) => `${callee} (called by ${count} of them)`)
 }
 
-/** Whether a parameter takes an object whose keys no type describes, so that the client renames all of them. */
+/** Whether a parameter takes an object whose keys no type describes, so that the client rejects camelCase ones. */
 function lacksSchema(shape: Shape, seen = new Set<Shape>()): boolean {
   if (seen.has(shape)) return false
   seen.add(shape)
@@ -73,7 +73,7 @@ export function summarize(apis: readonly ModuleApi[], { verbose = false } = {}):
     ),
     ...section('The results of these functions are unknown, in whole or in part:', untyped),
     ...section(
-      'These parameters have no schema, so keys are sent in snake_case unless you pass a Map:',
+      'These parameters have no schema, so an object with camelCase keys needs params() or a Map:',
       schemaless,
       MAX_SCHEMALESS_ENTRIES,
     ),

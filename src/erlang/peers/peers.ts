@@ -143,7 +143,8 @@ export class Peers {
    */
   snapshot<T extends Term>(term: T): { readonly size: number; read(): T } {
     const { terms, types } = this.#options
-    const encode = (): Buffer => encodeTerm(term, { keys: terms.keys ?? 'atoms', forTsunagi: true }, types).bytes
+    const encode = (): Buffer =>
+      encodeTerm(term, { keys: terms.keys ?? 'atoms', forTsunagi: true, isSnapshot: true }, types).bytes
     const bytes = encode()
     const read = (): T => {
       // The bytes only suit a Tsunagi peer, and decoding them loses some marks, so an unchanged original is better.

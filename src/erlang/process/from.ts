@@ -3,7 +3,7 @@ import { encodeTerm } from '../term/encode.ts'
 import { EncodeError } from '../term/errors.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { toOutgoingTerm } from '../term/json-values.ts'
-import { type Sendable, type Term, type Tuple, tuple } from '../term/term.ts'
+import { envelope, type Sendable, type Term, type Tuple, tuple } from '../term/term.ts'
 import { typesOf } from '../term/type-registry.ts'
 import { findReplyAlias, plainAlias } from './gen.ts'
 import type { LocalProcess } from './local-process.ts'
@@ -85,7 +85,7 @@ export class From {
   #sendTagged(reply: Term): boolean {
     try {
       // The alias is the reply address, and is removed with the call. Callers before OTP 24 have none.
-      return sendMessage(this.#server, findReplyAlias(this.tag) ?? this.pid, tuple(this.tag, reply), this.pid)
+      return sendMessage(this.#server, findReplyAlias(this.tag) ?? this.pid, envelope(this.tag, reply), this.pid)
     } catch (error) {
       throw EncodeError.of(error, 1)
     }

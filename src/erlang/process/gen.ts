@@ -1,6 +1,6 @@
 import { type Atom, atom } from '../term/atom.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
-import { ImproperList, isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
+import { envelope, ImproperList, isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 
 // The message formats of OTP's `gen` module (lib/stdlib/src/gen.erl), used by GenServer, gen_statem and other
 // behaviors.
@@ -13,11 +13,11 @@ const aliasHead: readonly Term[] = [ALIAS]
 
 /** Builds `{Label, {Pid, [alias | Ref]}, Request}`, the call format since OTP 24. */
 export function callMessage(label: Atom, from: Pid, ref: Reference, request: Term): Tuple {
-  return tuple(label, tuple(from, new ImproperList(aliasHead, ref)), request)
+  return envelope(label, tuple(from, new ImproperList(aliasHead, ref)), request)
 }
 
 export function castMessage(message: Term): Tuple {
-  return tuple(GEN_CAST, message)
+  return envelope(GEN_CAST, message)
 }
 
 /** Unwraps a cast. Any other message is returned unchanged. */

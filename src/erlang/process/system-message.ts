@@ -1,7 +1,7 @@
 import { errorMessage } from '../../base/errors.ts'
 import { atom } from '../term/atom.ts'
 import type { Pid } from '../term/identifiers.ts'
-import { charlist, isTuple, type Term, tuple } from '../term/term.ts'
+import { charlist, envelope, isTuple, type Term, tuple } from '../term/term.ts'
 import type { From } from './from.ts'
 
 const DATA = atom('data')
@@ -53,7 +53,7 @@ export function answerSystem(server: SystemTarget, from: From, request: Term): v
 function computeReply(server: SystemTarget, request: Term): Term {
   switch (request) {
     case GET_STATE:
-      return tuple(OK, server.state())
+      return envelope(OK, server.state())
     case GET_STATUS:
       return buildStatus(server)
     case SUSPEND:

@@ -68,6 +68,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   encoder.markBytes = false
   encoder.forBeam = false
   encoder.anyKeys = false
+  encoder.isSnapshot = false
   cachedContext = context
   return bytes
 }
@@ -119,6 +120,8 @@ export interface EncodedTermOptions extends EncodeOptions {
   readonly nativeRecords?: boolean
   /** The result is sent only to nodes with the feature `any-keys`. Default false. */
   readonly anyKeys?: boolean
+  /** The result is only decoded by this node, which may then send the value to a BEAM node. Default false. */
+  readonly isSnapshot?: boolean
 }
 
 /**
@@ -143,6 +146,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.forBeam = !forTsunagi
   encoder.nativeRecords = options.nativeRecords === true
   encoder.anyKeys = options.anyKeys === true
+  encoder.isSnapshot = options.isSnapshot === true
 
   const bytes = writeTerm(term, context)
   return new EncodedTerm(

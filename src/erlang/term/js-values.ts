@@ -5,6 +5,7 @@
 //   URL                %URI{}
 //   Error              %RuntimeError{}, with `name`, `code`, `cause` and `errors` if the error has them
 //   NaN, ±Infinity     :nan, :infinity, :neg_infinity
+//   undefined          nil, but only for a BEAM node, and not in a record
 //   RegExp             %{type: "RegExp", source: _, flags: _}
 //   typed array        %{type: "Float32Array", bytes: _}
 //

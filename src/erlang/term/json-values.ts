@@ -1,13 +1,13 @@
 // Converts JavaScript-specific values to and from terms: Erlang has no `Date`, no class instances, and no `Buffer`.
 import { types } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
-import { isAtom } from './atom.ts'
+import { atom, isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
 import { copyRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { UnmarkedMaps } from './js-values.ts'
 import { SharedParts } from './shared-parts.ts'
-import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
+import { type DecodeOptions, type EncodeOptions, ImproperList, isTuple, NativeRecord, type Term } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
 
 /** An object that is being converted, with a link to its parent for cycle detection and error paths. */
@@ -84,7 +84,7 @@ function convertObject(value: object, step: string, parent: PathNode): Term {
       throw new EncodeError('an object that contains itself has no Erlang form', formatPath(current))
   }
 
-  if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current)) as Tuple
+  if (isTuple(value)) return value.map((item, i) => convert(item, String(i), `[${i}]`, current))
   if (Array.isArray(value) || (current.keepsCollections && types.isSet(value)))
     return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null)
   if ((current.keepsCollections || UnmarkedMaps.has(value)) && isMap(value)) return convertMap(value, current)
@@ -128,6 +128,17 @@ export function withBuffers<T>(value: T): T {
   return replaceDeep(value, (part) => (isBytes(part) ? asBuffer(part) : part)) as T
 }
 
+/** Spells out each `undefined` in a decoded or parsed term as the atom, so that a BEAM node does not get `nil` for it. */
+export function withUndefinedAtoms(term: Term): Term {
+  return replaceDeep(term, (part) => {
+    if (part instanceof ImproperList)
+      return new ImproperList(part.elements.map(withUndefinedAtoms), withUndefinedAtoms(part.tail))
+    if (!(part instanceof NativeRecord)) return part ?? atom('undefined')
+    const fields = new Map(Array.from(part.fields, ([name, it]) => [name, withUndefinedAtoms(it)]))
+    return new NativeRecord(part.module, part.name, fields, part.flags)
+  }) as Term
+}
+
 /** Converts an incoming term for the application according to the `atoms` option. */
 export function fromIncomingTerm(term: Term, options: Pick<DecodeOptions, 'atoms'> | undefined): Term {
   if (options?.atoms !== 'strings') return term
@@ -144,8 +155,9 @@ export function fromCallResult(call: () => Promise<Term>, options: Pick<DecodeOp
   }
 }
 
-/** Applies `replace` to the objects inside lists, tuples, maps and sets. Only containers that change are copied. */
-function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
+/** Applies `replace` to objects and `undefined` inside lists, tuples, maps and sets. Only containers that change are copied. */
+function replaceDeep(value: unknown, replace: (part: object | undefined) => unknown): unknown {
+  if (value === undefined) return replace(value)
   if (typeof value !== 'object' || value === null) return value
 
   if (Array.isArray(value)) {

@@ -31,8 +31,14 @@ export function keyAtom(key: string, depth: number, index: number): Atom {
 }
 
 /** Like `beamKey`, but compares registered values by their encoded form. */
-export function mapKey(value: unknown, types: TypeRegistry | undefined, maxDepth = Number.POSITIVE_INFINITY): unknown {
+export function mapKey(
+  value: unknown,
+  types: TypeRegistry | undefined,
+  maxDepth = Number.POSITIVE_INFINITY,
+  undefinedIsNil = false,
+): unknown {
   return beamKey(value as Term, maxDepth, (part) => {
+    if (part === undefined && undefinedIsNil) return null
     if (types?.isEmpty !== false || typeof part !== 'object' || part === null) return part
     if (Array.isArray(part) || isPlainObject(part)) return part
     const encoded = part instanceof OpaqueValue ? part : types.encode(part)
@@ -44,13 +50,18 @@ export function mapKey(value: unknown, types: TypeRegistry | undefined, maxDepth
 const COMPARED_DEPTHS = [4, 16, 64, 256]
 
 /** Removes the values that are the same Erlang term as another one. Looks only as deep as it takes to tell them apart. */
-export function distinct(values: Iterable<unknown>, types: TypeRegistry | undefined): unknown[] {
+export function distinct(
+  values: Iterable<unknown>,
+  types: TypeRegistry | undefined,
+  undefinedIsNil = false,
+): unknown[] {
   const all = [...values]
   const result: unknown[] = []
   const split = (similar: readonly unknown[], round: number): void => {
     if (similar.length === 1 || round > COMPARED_DEPTHS.length) return void result.push(similar.at(-1))
     const groups = new Map<unknown, unknown[]>()
-    for (const value of similar) getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round]), () => []).push(value)
+    for (const value of similar)
+      getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round], undefinedIsNil), () => []).push(value)
     for (const group of groups.values()) split(group, round + 1)
   }
 

@@ -190,12 +190,28 @@ export class Tuple extends Array<Term> implements Printable {
 /** A {@link Tuple} with a known length and element types: `TupleOf<[Atom<'ok'>, User]>`. */
 export type TupleOf<Elements extends readonly Sendable[]> = Elements & Tuple
 
-/** Creates a tuple: `tuple(atom('ok'), 42)` is `{ok, 42}`. */
+/**
+ * Creates a tuple: `tuple(atom('ok'), 42)` is `{ok, 42}`. An `undefined` element is the atom `undefined`, as in an Erlang
+ * record. Anywhere else, a BEAM node gets `nil`.
+ */
 export function tuple(...elements: Sendable[]): Tuple
 /** Creates a tuple whose elements keep their types: `tuple<[Atom<'ok'>, User]>(atom('ok'), user)`. */
 export function tuple<Elements extends readonly Sendable[]>(...elements: Elements): TupleOf<Elements>
 export function tuple(...elements: Sendable[]): Tuple {
   const result = new Tuple(elements.length)
+  for (let i = 0; i < elements.length; i++) result[i] = elements[i] as Term
+  return result
+}
+
+/** A tuple from {@link envelope} that has an `undefined` element. */
+export class Envelope extends Tuple {}
+
+/**
+ * Creates a protocol's tuple around an application's value, such as `{Tag, Reply}`. It is not a record, so a BEAM node gets
+ * `nil` if that value is `undefined`.
+ */
+export function envelope(...elements: Sendable[]): Tuple {
+  const result = elements.includes(undefined) ? new Envelope(elements.length) : new Tuple(elements.length)
   for (let i = 0; i < elements.length; i++) result[i] = elements[i] as Term
   return result
 }

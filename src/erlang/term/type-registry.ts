@@ -44,17 +44,14 @@ export interface ErrorType {
   readonly class: ErrorClass
   /**
    * The fields to send besides `name`, `message`, `code` and `cause`, or true for all own enumerable fields. Default:
-   * the `fields` of the closest registered superclass, or none.
+   * the `fields` of the closest registered superclass, or true.
    */
   readonly fields?: boolean | readonly string[] | undefined
 }
 
-/**
- * The `types` option: error classes and codecs, by the names under which their values are sent and stored. With the entry
- * `BigInt`, a `bigint` that this node sends or stores never becomes a `number`.
- */
+/** The `types` option: error classes and codecs, by the names under which their values are sent and stored. */
 // biome-ignore lint/suspicious/noExplicitAny: an inline codec's parameters then need no annotations.
-export type Types = Readonly<Record<string, ErrorClass | ErrorType | TypeCodec<any, any> | BigIntConstructor>>
+export type Types = Readonly<Record<string, ErrorClass | ErrorType | TypeCodec<any, any>>>
 
 /** The key under which resolved term options carry their node's registry. */
 const TYPES: unique symbol = Symbol('types')
@@ -79,8 +76,6 @@ type NamedErrorType = ErrorType & { readonly name: string }
 /** The types that one node can send and construct. */
 export class TypeRegistry {
   readonly isEmpty: boolean
-  /** Whether `BigInt` is registered. A `bigint` then gets a wire mark, which receivers read without a registration. */
-  readonly keepsBigints: boolean
   /** Whether an unregistered type stays opaque without an error, for tools that only print values. */
   acceptsUnknown = false
   /** Whether typed calls send the instances of unregistered classes as plain objects. */
@@ -96,27 +91,15 @@ export class TypeRegistry {
 
   /** @throws OptionError */
   constructor(given: unknown, node: string, logger: Logger) {
-    const all = Object.entries(plainObject<Types>(given ?? {}, 'types', 'types by name, such as { NotFound }'))
-    const entries = all.filter(([, entry]) => !isBigIntConstructor(entry))
-    this.keepsBigints = entries.length < all.length
+    const entries = Object.entries(plainObject<Types>(given ?? {}, 'types', 'types by name, such as { NotFound }'))
     this.isEmpty = entries.length === 0
     this.#node = node
     this.#logger = logger
 
     for (const [name, entry] of entries) {
       const type = checkType(entry, `types.${name}`)
-      if ('is' in type) this.#addCodec(name, type)
+      if ('is' in type) this.#codecs.set(name, type)
       else this.#addError({ ...type, name })
-    }
-  }
-
-  #addCodec(name: string, codec: TypeCodec): void {
-    this.#codecs.set(name, codec)
-    try {
-      if (codec.is(0n))
-        this.warnOnce(`types.${name} has no effect on a bigint: use types: { BigInt } instead of a codec`)
-    } catch {
-      // `is` may assume an object.
     }
   }
 
@@ -183,24 +166,15 @@ export class TypeRegistry {
   }
 
   /**
-   * The fields to send with an error. An explicit `fields` leaves the others out on purpose, so only a registration
-   * without one warns about them.
+   * The fields to send with an error.
    *
    * @param others the fields that are sent whatever the registration says
    */
   errorFields(error: object, others: readonly string[] = []): readonly string[] {
     const types = this.errorTypes(error)
     if (types[0] === undefined) return others
-    const selected = types.find(({ fields }) => fields !== undefined)?.fields
-    const sent = [...new Set([...fieldNames(error, selected), ...others])]
-
-    const { name, fields } = types[0]
-    const lost = fields === undefined ? fieldNames(error, true).filter((key) => !sent.includes(key)) : []
-    if (lost.length > 0) {
-      const fix = `register it as { class: ${name}, fields: [...] } with the fields to keep`
-      this.warnOnce(`types.${name} is sent without its fields (${lost.join(', ')}): ${fix}`, `fields ${name}`)
-    }
-    return sent
+    const selected = types.find(({ fields }) => fields !== undefined)?.fields ?? true
+    return [...new Set([...fieldNames(error, selected), ...others])]
   }
 
   errorClass(name: unknown): ErrorClass | undefined {
@@ -306,11 +280,6 @@ function checkType(given: unknown, option: string): TypeCodec | ErrorType {
 /** Whether a value is a `Uint8Array` or a `Buffer` of any realm, rather than the application's own subclass. */
 function isPlainBytes(value: object): boolean {
   return isBytes(value) && (value.constructor.name === 'Uint8Array' || value.constructor.name === 'Buffer')
-}
-
-/** Compares by name, to accept the `BigInt` of another realm. */
-function isBigIntConstructor(given: unknown): boolean {
-  return typeof given === 'function' && given.name === 'BigInt'
 }
 
 /** Unlike `instanceof Error`, this accepts the classes of other realms. */

@@ -4,6 +4,7 @@
 import { isAtom } from './atom.ts'
 import { copyRecordMeta, recordMeta } from './ecto-records.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
+import { isIterable } from './lost-data.ts'
 import { type Term, Tuple } from './term.ts'
 
 /** Deeper values are decoded for each read, so that copying cannot overflow the stack. */
@@ -33,7 +34,8 @@ export function toTemplate(value: unknown, depth = 0, other = giveUp): Template 
   if (depth >= MAX_DEPTH) return other(value, depth)
 
   const prototype = Object.getPrototypeOf(value)
-  if (prototype === Object.prototype) return fieldsTemplate(value, depth, other)
+  if (prototype === Object.prototype)
+    return isIterable(value) ? other(value, depth) : fieldsTemplate(value, depth, other)
   if (prototype === Array.prototype || prototype === Tuple.prototype)
     return listTemplate(value as unknown[], depth, other)
   if (prototype === Date.prototype) return new DateTemplate((value as Date).getTime())

@@ -40,7 +40,7 @@ export class FirstBroadcasts {
   add(outgoing: Outgoing, to?: Atom): void {
     if (this.#buffered.length >= MAX_MESSAGES || this.#bytes >= MAX_BYTES) return
     const keys = outgoing.stringKeys ? 'strings' : 'atoms'
-    const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true }, this.#types)
+    const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true, isSnapshot: true }, this.#types)
     this.#buffered.push({ outgoing: { ...outgoing, message: null }, encoded, to })
     this.#bytes += encoded.bytes.length
   }

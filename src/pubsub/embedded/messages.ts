@@ -8,6 +8,7 @@ import {
   type Tuple,
   tuple,
 } from '../../erlang/term/index.ts'
+import { envelope } from '../../erlang/term/term.ts'
 import type { RetainedStamp } from '../retained.ts'
 
 /**
@@ -29,7 +30,7 @@ export interface Forward {
 
 export function forward(topic: string, message: Term, dispatcher: Atom, retained: RetainedStamp | undefined): Tuple {
   return retained === undefined
-    ? tuple(FORWARD, topic, message, dispatcher)
+    ? envelope(FORWARD, topic, message, dispatcher)
     : tuple(FORWARD, topic, message, dispatcher, tuple(retained.time, retained.node))
 }
 

@@ -128,8 +128,9 @@ export function replicaName(replica: ReplicaKey): string {
 }
 
 export function replicaTerm(replica: ReplicaKey): Term {
-  const version = BigInt(replica.slice(0, replica.indexOf(' ')))
-  return tuple(atom(replicaName(replica)), version)
+  const version = replica.slice(0, replica.indexOf(' '))
+  // A small bigint would get a wire mark, which makes the maps that have it in their keys slow to encode.
+  return tuple(atom(replicaName(replica)), Number.isSafeInteger(Number(version)) ? Number(version) : BigInt(version))
 }
 
 /** Reads `{Name, Vsn}`. Returns undefined for other terms. */

@@ -159,7 +159,7 @@ describe('a registered error', () => {
     expect(warnings).toEqual([expect.stringContaining('the type NotFound is not registered on node2')])
   })
 
-  it('causes one warning for each way in which it loses fields', async () => {
+  it('keeps its fields by default, and causes one warning for each way in which it loses some', async () => {
     class Sealed extends Error {
       readonly #status = 1
       status = () => this.#status
@@ -172,10 +172,10 @@ describe('a registered error', () => {
       shop: { fail: (i: number) => Promise.reject(i < 2 ? new ApiError(401, '') : new OverLimit(price)) },
     })
     for (let i = 0; i < 4; i++) await expect(caller.proxy('shop').fail?.(i)).rejects.toBeInstanceOf(ApiError)
+    await expect(caller.proxy('shop').fail?.(0)).rejects.toMatchObject({ status: 401 })
 
     expect(warnings).toEqual([
       expect.stringContaining('types.Sealed loses its #private members'),
-      expect.stringContaining('types.ApiError is sent without its fields (status)'),
       expect.stringContaining('the field limit of types.OverLimit was not sent'),
     ])
   })

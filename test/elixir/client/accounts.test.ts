@@ -5,7 +5,6 @@ import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { loadLibrary } from '../../interop/support/phoenix.ts'
 import { describeOtp, versionOf } from '../../support/releases.ts'
 import { Scene } from '../../support/scene.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 import { type AccountsClient, createAccountsClient, type User } from './fixtures/accounts.ts'
 import { Recording } from './recording.ts'
 import { compileFixture, fixture, generate } from './support.ts'
@@ -121,8 +120,9 @@ function testAccounts(call: RemoteCall): void {
   })
 
   it("completes a struct that lost its metadata with the schema's defaults", async () => {
-    allowWarnings('without its redacted fields (password)')
-    expect(await accounts.storable(structuredClone(await admin()))).toBe(true)
+    const copy = structuredClone(await admin())
+    await expect(accounts.storable(copy)).rejects.toThrow('lacks its redacted fields (password)')
+    expect(await accounts.storable({ ...copy, password: null })).toBe(true)
   })
 
   it('never prints redacted fields', async () => {

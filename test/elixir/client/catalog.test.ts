@@ -3,7 +3,6 @@ import { createClient, ElixirError, float, keyword, params, struct } from '../..
 import type { OtpNode } from '../../support/otp.ts'
 import { describeOtp } from '../../support/releases.ts'
 import { Scene, type TestNode } from '../../support/scene.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 import { type CatalogClient, createCatalogClient, createOddClient, createShopQueueClient } from './fixtures/catalog.ts'
 import { compileFixture, fixture, generate, remoteCall } from './support.ts'
 
@@ -51,10 +50,9 @@ describeOtp(
     })
 
     it('follows guards and recursive types', async () => {
-      allowWarnings('Shop.Catalog.first/2 has no schema')
       const leaf = { name: 'tea', subCategories: [] }
       expect(await catalog.double(2)).toBe(4)
-      expect(await catalog.first([{ bornAt: new Date(5) }], null)).toEqual({ bornAt: new Date(5) })
+      expect(await catalog.first([{ born_at: new Date(5) }], null)).toEqual({ bornAt: new Date(5) })
       expect(await catalog.count({ name: 'all', subCategories: [{ name: 'hot', subCategories: [leaf] }] })).toBe(3)
       expect(await catalog.mirror(['node', ['node', 'leaf', 1, 'leaf'], 2, 'leaf'])).toEqual([
         'node',

@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as elixir from '../../../src/elixir/client/index.ts'
-import { LOST_FIELD } from '../../../src/elixir/client/terms.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
@@ -16,7 +15,6 @@ import { atom, decode, encode, equal, Float, print, type Term, tuple } from '../
 import { Actor } from '../../../src/index.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { seed } from '../../support/seed.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 
 const { t, fromElixir, toElixir } = elixir
 type Fields = Record<string, Term>
@@ -44,11 +42,15 @@ function enumOf(...names: string[]): Term {
 
 // The client is older than the schema: it knows neither `plan` and `due_on`, nor the `banned` status.
 const userType = t.struct('Rule.User', { id: t.integer, status: t.nullable(t.literal('active')), extra: t.term })
-const COLUMNS: Fields = { status: enumOf('active', 'banned'), plan: enumOf('free', 'pro'), due_on: atom('date') }
+const COLUMNS: Fields = {
+  status: enumOf('active', 'banned'),
+  plan: enumOf('free', 'pro'),
+  due_on: atom('date'),
+  settings: atom('map'),
+}
 const DEFAULTS: Fields = {
   'Elixir.MapSet': struct('MapSet', { map: new Map() }),
-  'Elixir.Rule.Hook': struct('Rule.Hook', { secret: null }),
-  'Elixir.Rule.Login': struct('Rule.Login', { secret: null }),
+  'Elixir.Rule.Login': struct('Rule.Login', { name: null, secret: 'default' }),
   'Elixir.Rule.Scope': scope(),
   'Elixir.Rule.User': user({}, 'built'),
 }
@@ -59,8 +61,6 @@ async function sent(value: unknown, type = t.term, ...params: object[]): Promise
   const call = async (_: unknown, module: string, name: string, [first, second]: Term[]): Promise<Term> => {
     expect(print([first, second])).not.toMatch(/(?<!")evil/)
     if (name === '__struct__') return DEFAULTS[module]
-    if (name === 'ensure_loaded?') return first === atom('Elixir.Jason.Encoder.Rule.User')
-    if (module === 'Elixir.Rule.Hook') return [atom('secret')]
     if (name === '__schema__') return second ? COLUMNS[String(second)] : Object.keys(COLUMNS).map(atom)
     if (name === 'run') received = first
     else if (/evil|new/.test(String(second)))
@@ -214,7 +214,7 @@ describe('a copy of a struct', () => {
     expectSame(await sent({ ...copy, extra: ['read', 'write'] }), scope({ extra: [atom('read'), atom('write')] }))
   })
 
-  it('keeps the types of items when their list is filtered, sorted or edited', async () => {
+  it('keeps the types of items when their list is filtered, sorted or edited, or is rejected', async () => {
     const price = fc.constantFrom<Term>(null, 'free', '01234', 2, elixir.decimal('1.50'), new Float(1))
     const line = fc.record({
       n: fc.nat(),
@@ -235,10 +235,14 @@ describe('a copy of a struct', () => {
       const copy = copyOf(original)
 
       const expected = await sent(edited(original))
-      expectSame(await sent(edited(copy)), expected)
-      expectSame(await sent(copyOf(edited(original))), expected)
+      for (const value of [edited(copy), copyOf(edited(original))]) {
+        await sent(value).then(
+          (term) => expectSame(term, expected),
+          (error) => expect(error.message).toContain('different Elixir types'),
+        )
+      }
     })
-    await fc.assert(property, { seed, numRuns: 50 })
+    await fc.assert(property, { seed, numRuns: Number(process.env.TSUNAGI_FUZZ_RUNS ?? 150) })
   })
 
   it('keeps the untouched values of a map that gains a key', async () => {
@@ -252,22 +256,10 @@ describe('a copy of a struct', () => {
     expectSame(await sent(copyOf(fromElixir(user({ status: 'active' })))), user({ status: atom('active') }))
   })
 
-  it('marks the lost secret of an embed, so that Ecto cannot overwrite it', async () => {
-    allowWarnings('without its redacted fields (secret)')
-    t.struct('Rule.Hook', undefined, { redact: ['secret'] })
-    const received = await sent(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' }))))
-    expectSame(received, struct('Rule.Hook', { secret: LOST_FIELD }))
-    expectSame(toElixir(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' })))), received)
-    expect(fromElixir<Loose>(received).secret).toBeUndefined()
-  })
-
-  it('is plain data in a map column unless Elixir can encode its struct as JSON', async () => {
-    allowWarnings('has no JSON encoder')
+  it('is a struct in a map column, like its original', async () => {
     const type = t.params(t.struct('Rule.Audit', { data: t.record(t.string, t.json) }))
-    const data = { a: copyOf(fromElixir(user())), b: copyOf(fromElixir(scope())) }
-    const keyed = (fields: Fields) => new Map(Object.entries(fields))
-    const expected = keyed({ data: keyed({ a: user(), b: keyed({ currentUser: null, extra: null }) }) })
-    expectSame(await sent({ data }, type), expected)
+    const original = fromElixir(scope())
+    expectSame(await sent({ data: { a: copyOf(original) } }, type), await sent({ data: { a: original } }, type))
   })
 
   it('survives a deep clone that copies symbols and prototypes, as does its original', async () => {
@@ -286,21 +278,29 @@ describe('a copy of a struct', () => {
     await expect(sent(copyOf(fromElixir(term, filter)))).rejects.toThrow('repeated key tag')
   })
 
-  it('warns, like its original, if a parameter without a schema renames the keys of its data', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    onTestFinished(() => warn.mockRestore())
-    const copy = copyOf(fromElixir(scope({ current_user: user({ extra: new Map([['darkMode', true]]) }) })))
-
-    await sent(copy, t.term, { extra: new Map([['darkMode', false]]) })
-    expect(warn).not.toHaveBeenCalled()
-    await sent(copy, t.term, { extra: { darkMode: false } })
-    expect(warn.mock.calls).toEqual([[expect.stringContaining('Rule.run/2'), { code: 'TSUNAGI_RENAMED_KEY' }]])
+  it('keeps the spelling of the keys in a map column that its client does not know', async () => {
+    const original = fromElixir<Loose>(user({ settings: null }))
+    for (const it of [original, copyOf(original)]) {
+      const expected = user({ settings: new Map([['darkMode', true]]) })
+      expectSame(await sent({ ...it, settings: { darkMode: true } }), expected)
+      await expect(sent({ ...it, extra: { darkMode: true } })).rejects.toThrow('no schema says')
+    }
   })
 
-  it('keeps the types of sorted items that all have different forms', async () => {
-    const rows = Array.from({ length: 100 }, (_, i) =>
-      map({ state: atom(`s${i}`), on: i < 90 ? null : elixir.date('2026-05-17') }),
-    )
+  it('is rejected if a Map with mixed entries has changed', async () => {
+    const term = scope({
+      extra: new Map<Term, Term>([
+        [1, atom('all')],
+        [2, 'all'],
+      ]),
+    })
+    const copy = copyOf(fromElixir(term))
+    expectSame(await sent(copy), term)
+    await expect(sent({ ...copy, extra: new Map([[2, 'all']]) })).rejects.toThrow('Load the record again')
+  })
+
+  it('keeps the types of sorted items that differ only in their atoms', async () => {
+    const rows = Array.from({ length: 100 }, (_, i) => map({ state: atom(`s${i}`), on: elixir.date('2026-05-17') }))
     const copy = copyOf(fromElixir(scope({ extra: rows })))
     expectSame(
       await sent({ ...copy, extra: (copy.extra as Loose[]).toReversed() }),
@@ -313,38 +313,16 @@ describe('a copy of a struct', () => {
       expectSame(await sent(copyOf(fromElixir(scope({ current_user: term }))).currentUser), term)
   })
 
-  it('is a plain map among params if it has gained a key, as in version 0.6.0', async () => {
-    allowWarnings('has an extra key', 'Rule.run/1 has no schema')
-    const value = { ...copyOf(fromElixir(scope())), reason: 'moved' }
-    expectSame(await sent(value, t.params()), elixir.params(value))
-  })
-
-  it('is a plain map in a parameter without a schema if it has lost its id, as in version 0.6.0', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    onTestFinished(() => warn.mockRestore())
+  it('stays a struct without its id, unless it is wrapped in params()', async () => {
     const { id, ...attrs } = copyOf(fromElixir(user({ id: 1, status: atom('active') })))
-
-    expectSame(await sent(attrs, t.params()), elixir.params(attrs))
-    expectSame(await sent(attrs), map({ status: 'active', plan: null, due_on: null, extra: null }))
-    expectSame(await sent(attrs, userType), user({ status: atom('active') }))
-    expect(String(warn.mock.calls)).toContain('%Rule.User{} has no id')
+    for (const type of [t.params(), t.term, userType])
+      expectSame(await sent(attrs, type), user({ status: atom('active') }))
+    expect(((await sent(elixir.params(attrs), t.params())) as Map<Term, Term>).get('status')).toBe('active')
   })
 
-  it.each([copyOf, copyWithoutOutline])(
-    'stays a struct if it gains keys in an untyped parameter (%#)',
-    async (copy) => {
-      allowWarnings('with extra keys')
-      const banned = { status: atom('banned') }
-      const decorated = { ...copy(fromElixir(user(banned))), selected: true, evil: 1 }
-      expectSame(await sent(decorated), user({ ...banned, selected: true }))
-    },
-  )
-
-  it("is plain data in a job's args if Elixir cannot encode its struct as JSON", async () => {
-    allowWarnings('has no JSON encoder')
-    const plain = new Map(Object.entries({ currentUser: null, extra: null }))
-    const args = { scope: copyOf(fromElixir(scope())) }
-    expectSame(await sent(args, t.record(t.string, t.json)), new Map([['scope', plain]]))
+  it.each([copyOf, copyWithoutOutline])('is rejected in any parameter if it has gained a key (%#)', async (copy) => {
+    for (const type of [t.params(), t.term])
+      await expect(sent({ ...copy(fromElixir(user())), evil: 1 }, type)).rejects.toThrow(/no field evil.*params\(\)/)
   })
 
   it('has maps that keep their string keys when they are edited and sent alone', async () => {
@@ -369,22 +347,62 @@ describe('a copy of a struct', () => {
     const term = user({ status: atom('banned'), plan: atom('pro'), due_on: elixir.date('2026-05-17') })
     for (const type of [t.term, userType]) expectSame(await sent(copyWithoutOutline(fromElixir(term)), type), term)
   })
+})
 
-  it('holds neither redacted nor overwritten data', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    onTestFinished(() => warn.mockRestore())
-    t.struct('Rule.Login', undefined, { redact: ['secret'] })
-    const login = (secret: Term) => struct('Rule.Login', { secret })
+describe('a copy of a struct with a redacted field', () => {
+  t.struct('Rule.Login', undefined, { redact: ['secret'] })
+  const login = (secret: Term) => struct('Rule.Login', { name: 'ada', secret })
+  const original = fromElixir<Loose>(login('hunter2'))
+  const LOST = 'lacks its redacted fields (secret)'
+
+  it('holds neither redacted nor overwritten data', () => {
     const value = { ...fromElixir<Loose>(scope({ current_user: login(atom('hunter2')), extra: 'hunter2' })), extra: '' }
-
     expect(encodeMarked(value).includes('hunter2')).toBe(false)
-    expectSame(await sent(copyOf(value)), scope({ current_user: login(null), extra: '' }))
-    expect(String(warn.mock.calls)).toContain('Rule.run/1 without its redacted fields (secret)')
+  })
 
-    const clear = (secret: Term) =>
-      sent(copyOf(fromElixir(login(secret))), t.term, { login: elixir.keyword({ secret: null }) })
-    expectSame(await clear('hunter2'), login(LOST_FIELD))
-    expectSame(await clear(null), login(null))
+  it('is rejected at any depth, however it was made', async () => {
+    await expect(sent(copyOf(original))).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+    await expect(sent(copyOf(fromElixir(scope({ current_user: login('hunter2') }))))).rejects.toThrow(LOST)
+    await expect(sent(copyWithoutOutline(original))).rejects.toThrow(LOST)
+    await expect(sent(JSON.parse(JSON.stringify(original)), t.struct('Rule.Login'))).rejects.toThrow(LOST)
+    expect(() => toElixir(copyOf(original))).toThrow(LOST)
+  })
+
+  it('is sent if the field was nil, or has been set', async () => {
+    expectSame(await sent(copyOf(fromElixir(login(null)))), login(null))
+    expectSame(await sent({ ...copyOf(original), secret: 'other' }), login('other'))
+  })
+})
+
+describe.each([
+  ['an original', (it: Loose) => it],
+  ['a copy', copyOf],
+])('a changed collection without a type in %s', (_, prepare) => {
+  const edit = (items: Term, change: (items: never) => unknown) => {
+    const value = prepare(fromElixir(scope({ extra: items })))
+    return sent({ ...value, extra: change(value.extra as never) })
+  }
+  const rest = (items: unknown[]) => items.slice(1)
+  const reverse = (items: unknown[]) => items.toReversed()
+  const setOf = (...members: Term[]) => struct('MapSet', { map: new Map(members.map((it) => [it, []])) })
+
+  it.each<[Term, (items: never) => unknown]>([
+    [[atom('all'), 'all'], rest],
+    [['2', elixir.decimal('1.5')], reverse],
+    [[1, new Float(2)], reverse],
+    [[map({ a: atom('x') }), map({ a: 'y' })], (items: Loose[]) => items.slice(1).map((it) => ({ ...it }))],
+    [setOf('b', atom('a')), () => new Set(['c'])],
+  ])('is rejected if its items could have several types (%#)', async (items, change) => {
+    await expect(edit(items, change)).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+  })
+
+  it.each<[Term, (items: never) => unknown, Term]>([
+    [[atom('all'), 'all'], () => [atom('all'), Buffer.from('x'), null], [atom('all'), 'x', null]],
+    [[1, 'a', null], reverse, [null, 'a', 1]],
+    [[null, atom('a'), atom('b')], rest, [atom('a'), atom('b')]],
+    [[user(), scope()], reverse, [scope(), user()]],
+  ])('is sent if each item has only one (%#)', async (items, change, expected) => {
+    expectSame(await edit(items, change), scope({ extra: expected }))
   })
 })
 
@@ -396,7 +414,7 @@ describe('a new atom in a field without a type', () => {
     onTestFinished(() => warn.mockRestore())
 
     expectSame(await sent({ ...original, extra: 'newcomer' }), user({ extra: atom('newcomer') }))
-    expectSame(await sent({ ...original, extra: { newKey: 1 } }), user({ extra: map({ new_key: 1 }) }))
+    expectSame(await sent({ ...original, extra: { new_key: 1 } }), user({ extra: map({ new_key: 1 }) }))
     expect(warn.mock.calls).toEqual([[expect.stringContaining('the extra field'), { code: 'TSUNAGI_NEW_ATOM' }]])
   })
 

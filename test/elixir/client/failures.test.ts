@@ -144,22 +144,21 @@ describe('a struct without a redacted field', () => {
   const record = (name: string, fields: object) =>
     setRecordMeta(fields, [`Elixir.${name}`, 'loaded', '<<"users">>', 'nil'])
 
-  it.each<[string, number, (name: string) => object]>([
-    ['a copy that Tsunagi made', 1, (name) => record(name, { id: 1 })],
-    ['a JSON copy', 1, () => ({ id: 1, email: 'a' })],
-    ['a copy that sets the field', 0, (name) => record(name, { id: 1, passwordHash: null })],
-    ['a new struct', 0, () => ({ email: 'a' })],
-  ])('that is %s causes %i warnings', async (_, count, build) => {
-    const warnings = collectWarnings()
+  it.each<[string, boolean, (name: string) => object]>([
+    ['a copy that Tsunagi made', true, (name) => record(name, { id: 1 })],
+    ['a JSON copy', true, () => ({ id: 1, email: 'a' })],
+    ['a copy that sets the field', false, (name) => record(name, { id: 1, passwordHash: null })],
+    ['a new struct', false, () => ({ email: 'a' })],
+  ])('that is %s is rejected: %s', async (_, isRejected, build) => {
     const name = `Failures.User${modules}`
     const defaults = { __struct__: atom(`Elixir.${name}`), __meta__: meta, id: null, email: null, password_hash: null }
     const fields = { id: t.integer, email: t.string, password_hash: t.nullable(t.string) }
     const specs = { run: t.spec('run', [t.struct(name, fields, { redact: ['password_hash'] })]) }
     const { client } = clientOf(() => new Map(Object.entries(defaults).map(([key, it]) => [atom(key), it])), specs)
 
-    await client.run(build(name))
-    await client.run(build(name))
-    expect(warnings).toEqual(new Array(count).fill(expect.stringContaining('redacted fields (password_hash)')))
+    const call = client.run(build(name))
+    if (isRejected) await expect(call).rejects.toThrow('lacks its redacted fields (password_hash)')
+    else await expect(call).resolves.toBeDefined()
   })
 })
 

@@ -1,42 +1,57 @@
-import { afterEach, expect, it, vi } from 'vitest'
-import { type ClientNode, createClient, fromElixir, params, type Type, t } from '../../../src/elixir/client/index.ts'
+import { expect, it } from 'vitest'
+import {
+  type ClientNode,
+  createClient,
+  fromElixir,
+  params,
+  type Type,
+  t,
+  toElixir,
+} from '../../../src/elixir/client/index.ts'
 import type { ModuleApi, Shape } from '../../../src/elixir/codegen/shape.ts'
 import { TERM } from '../../../src/elixir/codegen/shape.ts'
 import { summarize } from '../../../src/elixir/codegen/summary.ts'
+import { print, type Term } from '../../../src/erlang/term/index.ts'
 
-afterEach(() => void vi.restoreAllMocks())
-
-let functions = 0
-
-/** Calls a new function with each value in turn. */
-async function warningsOf(type: Type, ...values: unknown[]): Promise<unknown[][]> {
-  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-  const node = { serviceHost: { selectors: { call: async () => null } } } as unknown as ClientNode
-  const client = createClient(node, 'app@*', 'Keys', { specs: { run: t.spec(`run${++functions}`, [type]) } })
-  for (const value of values) await client.run?.(value)
-  return warn.mock.calls
+/** Resolves to the argument that Elixir receives. */
+async function sent(type: Type, value: unknown): Promise<unknown> {
+  let received: unknown
+  const call = async (_: unknown, _module: string, _name: string, args: unknown[]) => {
+    received = args[0]
+  }
+  const node = { serviceHost: { selectors: { call } } } as unknown as ClientNode
+  await createClient(node, 'app@*', 'Keys', { specs: { run: t.spec('run', [type]) } }).run?.(value)
+  return received
 }
 
 it.each([
   ['term()', t.term],
   ['map()', t.params()],
   ['an option without a type', t.keyword()],
-])('warns once per function if it renames a key in %s, and does not show the key', async (_, type) => {
-  expect(await warningsOf(type, { settings: { darkMode: true } }, { settings: [{ fontSize: 1 }] })).toEqual([
-    [expect.stringMatching(/^(?!.*dark).*Keys\.run\d+\/1.*Map/), { code: 'TSUNAGI_RENAMED_KEY' }],
-  ])
+])('rejects a camelCase key in %s, with its path', async (_, type) => {
+  await expect(sent(type, { settings: [{ fontSize: 1 }] })).rejects.toMatchObject({
+    code: 'ERR_ENCODE',
+    path: '[0].settings[0]',
+    message: expect.stringMatching(/fontSize.*Map.*params\(\)/),
+  })
 })
 
 it.each([
-  ['a Map', t.term, new Map([['darkMode', true]])],
-  ['snake_case keys', t.params(), { dark_mode: true }],
-  ['the result of params()', t.params(), params({ darkMode: true })],
-  ['a received map', t.term, fromElixir({ dark_mode: true })],
-  ['options', t.keyword(), { pageSize: 1 }],
-  ['declared keys', t.object({ page_size: t.integer }), { pageSize: 1 }],
-  ['params with a schema', t.params(t.struct('Login', { password: t.string })), { passwordConfirmation: 'a' }],
-])('does not warn about %s', async (_, type, value) => {
-  expect(await warningsOf(type, value)).toEqual([])
+  ['a Map', t.term, new Map([['darkMode', true]]), '#{<<"darkMode">> => true}'],
+  ['snake_case keys', t.params(), { dark_mode: true }, '#{<<"dark_mode">> => true}'],
+  ['the result of params()', t.params(), params({ darkMode: true }), '#{<<"dark_mode">> => true}'],
+  ['the result of toElixir()', t.term, toElixir({ darkMode: true }), '#{dark_mode => true}'],
+  ['a received map', t.term, fromElixir({ dark_mode: true }), '#{dark_mode => true}'],
+  ['options', t.keyword(), { pageSize: 1 }, '[{page_size,1}]'],
+  ['declared keys', t.object({ page_size: t.integer }), { pageSize: 1 }, '#{page_size => 1}'],
+  [
+    'params with a schema',
+    t.params(t.struct('Login', { password: t.string })),
+    { passwordConfirmation: 'a' },
+    '#{<<"password_confirmation">> => <<"a">>}',
+  ],
+])('sends %s', async (_, type, value, expected) => {
+  expect(print((await sent(type, value)) as Term)).toBe(expected)
 })
 
 it('has the generator list the parameters without a schema', () => {

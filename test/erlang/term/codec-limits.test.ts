@@ -1,4 +1,4 @@
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { TypeRegistry, withTypes } from '../../../src/erlang/term/type-registry.ts'
 import { NO_TEMPLATE, toTemplate } from '../../../src/erlang/term/value-template.ts'
@@ -26,28 +26,23 @@ it("does not share a registered Array subclass among a store's readers", () => {
   expect(toTemplate(new ValueDecoder(terms).read(encodeValue(new Page(), terms)))).toBe(NO_TEMPLATE)
 })
 
-it('warns that a codec for bigint has no effect', () => {
-  const warn = vi.fn()
-  const Big = { is: (value: unknown) => typeof value === 'bigint', encode: String, decode: BigInt }
-  const Tagged = { ...Big, is: (value: object) => 'tag' in value }
-
-  new TypeRegistry({ Big, Tagged }, 'a@host', { ...silentLogger, warn })
-
-  expect(warn.mock.calls).toEqual([[{}, expect.stringContaining('types.Big')]])
-})
-
-it('keeps small bigints in stores and messages once BigInt is registered', async () => {
-  await using cluster = await startCluster(2, { types: { BigInt } })
+it('keeps small bigints in stores and messages', async () => {
+  await using cluster = await startCluster(2)
   const [a, b] = cluster.nodes
   const { pid } = await b.start({ handleCall: (request) => request })
   const value = { ids: new Set([42n]), bytes: [1n, 2], large: 2n ** 70n, byId: new Map([[-7n, 0n]]) }
 
   expect(await a.call(pid, value)).toEqual(value)
+  const messages = b.pubsub('Shop').subscribe('paid')
+  await a.pubsub('Shop').ready()
+  a.pubsub('Shop').broadcast('paid', value)
+  expect((await messages.next()).value).toEqual(value)
   await a.store().put('value', value)
   expect(await a.store().get('value')).toEqual(value)
   await a.store().put('balance', 5n)
   await a.store().update<bigint>('balance', (cents = 0n) => cents + 1n)
   expect(await a.store().get('balance')).toBe(6n)
+  await expect(a.store().increment('balance')).rejects.toMatchObject({ code: 'ERR_NOT_INTEGER' })
 })
 
 it("reads a stored map that `maps: 'object'` cannot represent", async () => {

@@ -177,9 +177,15 @@ export class GroupLeader {
       return chardataToString(text, 'utf8').trim()
     } catch {
       // The peer has disconnected, or its OTP is too old.
-      return print(decode(encode(msg)))
+      const [message] = what
+      const isText = what.length === 1 && isList(message) && message.every(isLatin1)
+      return isText ? chardataToString(message, 'utf8') : print(decode(encode(msg)))
     }
   }
+}
+
+function isLatin1(code: Term): boolean {
+  return typeof code === 'number' && (code & 0xff) === code
 }
 
 function isSupportedOption(option: Term): boolean {

@@ -20,12 +20,13 @@ export function lookupFunctions(core: NodeCore): ExposedRegistry {
     return processes.whereis(name)
   }
   const whereisOrNil = (name: Term): Pid | null => whereis(name) ?? null
+  const whereisOrUndefined = (name: Term): Pid | Atom => whereis(name) ?? atom('undefined')
   const node = (): Atom => self
   const list = nodeListFunction([...NODE_KINDS, 'this'], (kind) => (kind === 'this' ? [self.name] : core.nodes(kind)))
 
   const registry = new ExposedRegistry()
   const options = { terms: {} }
-  registry.expose('erlang', { is_process_alive: isAlive, whereis, node }, options)
+  registry.expose('erlang', { is_process_alive: isAlive, whereis: whereisOrUndefined, node }, options)
   registry.expose('Elixir.Node', { self: node, list }, options)
   registry.expose('Elixir.Process', { 'alive?': isAlive, whereis: whereisOrNil }, options)
   registry.expose('Elixir.GenServer', { whereis: (to: Term) => (to instanceof Pid ? to : whereisOrNil(to)) }, options)

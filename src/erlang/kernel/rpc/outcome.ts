@@ -4,7 +4,7 @@ import { ErlangError, EXIT, ExitError, toExitReason, withErrorCode } from '../..
 import { reasonText } from '../../process/reason-text.ts'
 import { quoteAtom } from '../../term/atom.ts'
 import { type Atom, atom, isTuple, Reference, type Term, tuple } from '../../term/index.ts'
-import { isList } from '../../term/term.ts'
+import { envelope, isList } from '../../term/term.ts'
 
 /** The outcome of a call. */
 export type RpcOutcome =
@@ -43,7 +43,7 @@ export function thrownOutcome(thrown: unknown, stack: readonly Term[]): RpcOutco
 export function erpcReply(ref: Term, outcome: RpcOutcome): Term {
   switch (outcome.kind) {
     case 'return':
-      return tuple(ref, atom('return'), outcome.value)
+      return envelope(ref, atom('return'), outcome.value)
     case 'error':
       return tuple(ref, ERROR, outcome.reason, outcome.stack)
     case 'refused':
@@ -51,7 +51,7 @@ export function erpcReply(ref: Term, outcome: RpcOutcome): Term {
     case 'signal':
       return outcome.reason
     default:
-      return tuple(ref, atom(outcome.kind), outcome.reason)
+      return envelope(ref, atom(outcome.kind), outcome.reason)
   }
 }
 

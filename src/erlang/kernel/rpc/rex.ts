@@ -5,6 +5,7 @@ import { GEN_CAST } from '../../process/gen.ts'
 import { noReply } from '../../process/gen-server.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, decode, encode, isAtom, isTuple, Pid, type Term, tuple } from '../../term/index.ts'
+import { envelope } from '../../term/term.ts'
 import { LOSSLESS } from './group-leader.ts'
 import { type RpcOutcome, rpcReply, unencodable } from './outcome.ts'
 import type { RpcInvocation, RpcRunner, RunnerBody } from './rpc-server.ts'
@@ -64,7 +65,7 @@ export class Rex {
 
     // The form that C nodes use, including erl_call.
     const application = this.#parseCall(request, [CALL], from)
-    if (application !== undefined) return this.#call(application, (reply) => this.#send(from, tuple(REX, reply)))
+    if (application !== undefined) return this.#call(application, (reply) => this.#send(from, envelope(REX, reply)))
     if (request.length === 3 && isAtom(request[1])) this.#forward(from, request[0], request[1], request[2])
   }
 
