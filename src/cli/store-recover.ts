@@ -82,8 +82,11 @@ async function confirm(sources: readonly Copy[]): Promise<void> {
   if (!input.isTTY) throw new UsageError(plan, 'If the missing nodes are gone for good, add --yes.')
 
   output.write(`${plan}\nAre the missing nodes gone for good? [y/N] `)
+  const lines = createInterface({ input })
   let answer = ''
-  for await (answer of createInterface({ input })) break
+  for await (answer of lines) break
+  // Leaving the loop does not stop the reading, which would keep the process alive.
+  lines.close()
   if (!/^y(es)?$/i.test(answer.trim())) throw new UsageError('nothing was changed', 'Start the missing nodes instead.')
 }
 

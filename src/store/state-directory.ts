@@ -2,8 +2,8 @@ import { accessSync, constants, existsSync, mkdirSync, readdirSync, statSync } f
 import { dirname, isAbsolute, join } from 'node:path'
 import { errorMessage } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
+import { storeFolderName } from './engine/folder-name.ts'
 import { StoreError } from './engine/store-error.ts'
-import { storeFolderName } from './store-defaults.ts'
 
 /** Whose stores a {@link StateDirectory} holds. */
 export interface StateOwner {

@@ -1,7 +1,7 @@
-import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { engine, plainObject, resolveOptions, string, withoutNulls, withoutUndefined } from '../base/options.ts'
 import type { EngineFactory } from './engine/engine.ts'
+import { storeFolderName } from './engine/folder-name.ts'
 import { unsupported } from './engine/store-error.ts'
 import { nodeNames, type StoreOptions, storeName } from './store-options.ts'
 
@@ -21,10 +21,6 @@ export interface StoreDefaults {
 const RULES = { engine: [engine<EngineFactory>], directory: [string], members: [nodeNames] } as const
 
 const PLACEMENT_OPTIONS = ['engine', 'directory', 'members', 'loader', 'maxEntries', 'maxBytes'] as const
-
-/** Most file systems limit a name to 255 bytes. */
-const MAX_FOLDER_NAME_LENGTH = 200
-const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|com\d|lpt\d)$/
 
 /** Validates the `stores` option. @throws OptionError; TsunagiError `ERR_UNSUPPORTED` */
 export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
@@ -85,19 +81,6 @@ export function assumePlacement(
   const inheritsEngine = !own.engine && defaults.engine !== undefined && supportsPlacement(defaults.engine, own)
   const directory = own.directory ? undefined : defaults.directory && join(defaults.directory, storeFolderName(name))
   return withoutUndefined({ engine: inheritsEngine ? defaults.engine : undefined, directory })
-}
-
-/**
- * Returns the name of a store's subdirectory. Everything except lowercase letters, digits, `-` and `_` is
- * percent-encoded, so that no name escapes the parent directory, or collides on a case-insensitive file system.
- */
-export function storeFolderName(store: string): string {
-  const unsafe = WINDOWS_DEVICE_NAME.test(store) ? /^./ : /[^a-z0-9_-]/gu
-  const escaped = store.replace(unsafe, (text) => Buffer.from(text).toString('hex').replace(/../g, '%$&'))
-  if (escaped.length <= MAX_FOLDER_NAME_LENGTH) return escaped
-
-  const hash = createHash('sha256').update(store).digest('hex')
-  return `${escaped.slice(0, MAX_FOLDER_NAME_LENGTH - hash.length - 1)}~${hash}`
 }
 
 /** Whether an engine supports the options that say on which nodes, and how many, values are kept. */

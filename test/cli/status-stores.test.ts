@@ -53,7 +53,7 @@ it('names the missing voter of a store without a quorum, and a command that reco
   const { command } = await expectProblem(node, {
     kind: 'store',
     text: 'store tsunagi_store is not accepting writes: there is no quorum without b@127.0.0.1',
-    advice: 'Start them with their directories. If they are gone for good, run `tsunagi store recover`.',
+    advice: 'Start them with their directories. If they are gone for good, run `tsunagi store recover NODE`.',
     command: 'tsunagi store recover a@127.0.0.1',
   })
 
@@ -69,7 +69,7 @@ it('names the node that keeps a store from being founded', async () => {
   await expectProblem(node, {
     kind: 'store',
     reason: expect.stringMatching(/^it cannot be created, because another node may have it: .*other@127.0.0.1/),
-    advice: expect.stringMatching(/repair the connection.*gone for good, run `tsunagi store recover` once\.$/),
+    advice: expect.stringMatching(/repair the connection.*gone for good, run `tsunagi store recover NODE` once\.$/),
   })
 }, 120_000)
 
@@ -85,7 +85,7 @@ it('names a split copy and its directory, and does not blame the store of the ot
     what: 'store tsunagi_store on b is split',
     reason: expect.stringContaining('a@127.0.0.1'),
     nodes: [b.node.name],
-    advice: expect.stringMatching(/tsunagi store export file:.*tsunagi store import file:.* FILE`\.$/),
+    advice: expect.stringMatching(/tsunagi store export file:.*tsunagi store import file:.* FILE`/),
   })
   expect(advice).toContain(`move ${join(root, 'b')}`)
 

@@ -2,11 +2,14 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { Queue } from 'bullmq'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
 import { Actor } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
+import { OsProcess } from '../support/os-process.ts'
+import { describeNeeding, hasTool } from '../support/tools.ts'
 import { runCommand } from './support.ts'
 
 let cluster: Cluster
@@ -150,6 +153,23 @@ describe('tsunagi store recover', () => {
     await store.put('key', 1)
   }, 60_000)
 
+  it('refuses while a voter is running, but has not opened the store', async () => {
+    const members = ['a@127.0.0.1', 'b@127.0.0.1']
+    const open = (node, name) => node.store({ name, members, directory: join(root, node.name, name) })
+    const nodes = await Promise.all(['a', 'b'].map((name) => cluster.start(name, { connectTo: members })))
+    const stores = nodes.flatMap((node) => [open(node, 'orders'), open(node, 'prices')])
+    await Promise.all(stores.map((store) => store.put('key', 1, { timeout: 30_000 })))
+    await Promise.all([stores[0].close(), stores[2].close()])
+
+    const orders = open(nodes[0], 'orders')
+    await expect.poll(() => orders.status.missing, { timeout: 30_000 }).toContain('no quorum')
+    expect(await recover('a')).toMatchObject({
+      code: 1,
+      text: expect.stringContaining('the voter b@127.0.0.1 is running, but has not opened it'),
+    })
+    expect(orders.status.loader).toBeUndefined()
+  }, 90_000)
+
   it('names a store that the node does not have', async () => {
     const node = await cluster.start('a')
     await node.store().ready()
@@ -159,3 +179,35 @@ describe('tsunagi store recover', () => {
     })
   })
 })
+
+describeNeeding(
+  'tsunagi store recover in a terminal',
+  process.platform === 'linux' && hasTool('script') ? [] : ['util-linux'],
+  () => {
+    it.each([
+      ['y', 0],
+      ['n', 2],
+    ])(
+      'exits after the answer %s',
+      async (answer, code) => {
+        await cluster.start('other', { cookie: 'another' })
+        const node = await cluster.start('a', { connectTo: ['other@127.0.0.1'] })
+        node.store({ directory: join(root, 'a') })
+
+        const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+        const command = `'${process.execPath}' '${main}' store recover ${node.name}`
+        const env = {
+          PATH: process.env.PATH,
+          HOME: root,
+          TSUNAGI_COOKIE: cluster.cookie,
+          ERL_EPMD_PORT: `${cluster.epmdPort}`,
+        }
+        await using terminal = new OsProcess('script', ['-qefc', command, '/dev/null'], { env })
+        await terminal.waitForOutput(/This would recover/)
+        terminal.writeLine(answer)
+        expect(await terminal.waitUntil(() => terminal.exit, 'its exit')).toMatchObject({ code })
+      },
+      60_000,
+    )
+  },
+)

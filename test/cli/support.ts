@@ -1,7 +1,8 @@
+import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { vi } from 'vitest'
+import { expect, vi } from 'vitest'
 import { run } from '../../src/cli/program.ts'
 import { startCommand } from '../support/child.ts'
 import type { Exit, OsProcess } from '../support/os-process.ts'
@@ -61,6 +62,18 @@ export function launch(
 export async function runCommand(args: readonly string[], place?: Place): Promise<Outcome> {
   await using command = launch(args, place)
   return await outcome(command)
+}
+
+/** Runs the command in `advice` that starts with `start`, as a shell would read it, and expects it to succeed. */
+export async function runAdvised(advice: string, start: string, placeholders: Record<string, string>, place?: Place) {
+  let command = advice.split('`').find((part) => part.startsWith(`tsunagi ${start}`))
+  expect(command, advice).toBeDefined()
+  for (const [name, value] of Object.entries(placeholders)) command = command.replace(name, `'${value}'`)
+
+  const words = execFileSync('sh', ['-c', `printf '%s\\n' ${command}`], { encoding: 'utf8' })
+  const { code, text } = await runCommand(words.trimEnd().split('\n').slice(1), place)
+  expect(code, `${command}: ${text}`).toBe(0)
+  return text
 }
 
 /**

@@ -4,19 +4,36 @@ import { copyFile, mkdir, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { printable } from '../../base/terminal-text.ts'
 import { COPY_FILE, MEMBER_FILE } from '../../engines/embedded/disk/copy-file.ts'
-import { divergedError } from '../../engines/embedded/disk/covering-copy.ts'
+import { divergedError, folderUrl } from '../../engines/embedded/disk/covering-copy.ts'
 import { readCoveringCopy, writeDetachedCopy } from '../../engines/embedded/disk/detached-copy.ts'
 import { DirectoryLock, Heartbeats } from '../../engines/embedded/disk/directory-lock.ts'
 import { describeLogDamage } from '../../engines/embedded/disk/disk-repair.ts'
 import { FIRST_FOLDER, folderPaths, inspectFolder } from '../../engines/embedded/disk/folders.ts'
 import { backupError } from '../../store/backup/backup-entry.ts'
-import { storeFolderName } from '../../store/store-defaults.ts'
+import { storeFolderName } from '../../store/engine/folder-name.ts'
 
 const MAX_COPY_ATTEMPTS = 5
 
 /** Returns a store's directory. `path` is either a node's `stores.directory`, or the store's own `directory`. */
 export function findStoreDirectory(path: string, store: string): string {
   return foldersWithData(path).length > 0 ? path : join(path, storeFolderName(store))
+}
+
+/**
+ * Like {@link findStoreDirectory}, for a directory that may have no data yet. `DIRECTORY/process-1` always means that
+ * `DIRECTORY` is the store's own.
+ *
+ * @throws TsunagiError `ERR_BACKUP` if `path` could be either, because nodes would not find the data after a wrong guess
+ */
+export function findImportDirectory(path: string, store: string): string {
+  if (basename(path) === FIRST_FOLDER && !existsSync(path)) return dirname(path)
+
+  const directory = findStoreDirectory(path, store)
+  if (basename(path) !== storeFolderName(store) || existsSync(directory)) return directory
+  throw backupError(
+    `${path} has the name of the store. If it is the store's own directory, import into ${folderUrl(path, path)}. ` +
+      `If it is the directory of all stores, import into ${folderUrl(directory, directory)}`,
+  )
 }
 
 /**

@@ -17,7 +17,7 @@ import type { StoreDefaults } from '../../store/store-defaults.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
 import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
 import { UsageError } from '../usage-error.ts'
-import { checkDirectoryIsFree, copyStoreData, findStoreDirectory } from './store-directory.ts'
+import { checkDirectoryIsFree, copyStoreData, findImportDirectory, findStoreDirectory } from './store-directory.ts'
 
 export const REDIS_URL = /^rediss?:/
 
@@ -80,12 +80,13 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
     withOwnStore(engine, { ...own, ...(directory && { directory }) }, timeout, (it) => action(it, location))
   if (path === undefined) return await open(redactUrl(target))
 
-  const directory = findStoreDirectory(path, store)
   if (scratch === undefined) {
+    const directory = findImportDirectory(path, store)
     checkDirectoryIsFree(directory, store)
     return await open(directory, directory)
   }
 
+  const directory = findStoreDirectory(path, store)
   try {
     await copyStoreData(directory, store, scratch)
     return await open(directory, scratch)

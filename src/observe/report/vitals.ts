@@ -340,7 +340,7 @@ class HeldLocks {
           subject,
           message: `${node} has held the lock ${name} for a long time`,
           reason: `${waiting.toLocaleString('en')} waiting`,
-          advice: 'Check that the function that holds the lock finishes. `tsunagi locks` lists the holders.',
+          advice: 'Check that the function that holds the lock finishes. `tsunagi locks NODE` lists the holders.',
           after: HELD_LOCK_NOTICE_AFTER_MS,
         })
       }

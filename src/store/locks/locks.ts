@@ -136,7 +136,7 @@ interface Cause {
 /** A full semaphore is not the fault of its oldest holder. */
 function blame(holder: string, holderCount: number): Cause {
   if (holderCount > 1) {
-    const advice = 'Check that its holders finish, or raise the `timeout`. `tsunagi locks` lists them.'
+    const advice = 'Check that its holders finish, or raise the `timeout`. `tsunagi locks NODE` lists them.'
     return { reason: `${holderCount} callers hold it`, advice }
   }
   const advice = 'Check that the function that holds the lock finishes. Restarting its node releases the lock.'

@@ -325,6 +325,31 @@ describe('a file: URL', () => {
     }
   })
 
+  it("refuses to guess whether a new directory with the store's name is the store's own", async () => {
+    await (await open('old')).put('tea', 3)
+    await succeed('export', OLD)
+
+    const path = join(home.path, 'tsunagi_store')
+    const error = await fail('import', `file:${path}`)
+    expect(readdirSync(home.path)).toEqual(['backup.jsonl'])
+
+    const [own, parent] = error.match(/file:\S+process-1/g)
+    expect(await succeed('import', own)).toContain(`at ${path}\n`)
+    expect(await succeed('import', parent)).toContain(`at ${join(path, 'tsunagi_store')}\n`)
+    expect(await (await open('new', { directory: path })).get('tea')).toBe(3)
+  })
+
+  it('keeps a store from starting empty above the data that was imported for it', async () => {
+    await (await open('old')).put('tea', 3)
+    await succeed('export', OLD)
+    const directory = join(home.path, 'own')
+    await succeed('import', `file:${directory}`)
+
+    const store = (await cluster.start('new')).store({ directory })
+    await expect(store.ready({ timeout: 4000 })).rejects.toThrow(`${join(directory, 'tsunagi_store')} has data`)
+    await store.close()
+  })
+
   it('does not export an empty backup from a wrong path', async () => {
     expect(await fail('export', `file:${home.path}/missing`)).toContain('there is no store in')
     expect(readdirSync(home.path)).toEqual([])

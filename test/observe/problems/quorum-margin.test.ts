@@ -48,7 +48,7 @@ describe('the margin of a quorum', () => {
 })
 
 describe('a lost quorum', () => {
-  const missing = 'there is no quorum without b@h. If they are gone for good, run `tsunagi store recover`'
+  const missing = 'there is no quorum without b@h. If they are gone for good, run `tsunagi store recover NODE`'
   const blocked = (name: string) => store(name, 'xY', { role: 'joining', loader: null, missing })
 
   it('is the headline, before the loss that caused it, with one command for all stores', () => {

@@ -37,6 +37,6 @@ export class CookieGuard {
 export function explainOtherCookie(directory: string): string {
   return (
     `${directory} was written with another cookie. If another cluster uses it, give this one its own cluster name or ` +
-    'TSUNAGI_STORE. If the cookie has changed, connect to a node that has the store, or run `tsunagi store recover`'
+    'TSUNAGI_STORE. If the cookie has changed, connect to a node that has the store, or run `tsunagi store recover NODE`'
   )
 }

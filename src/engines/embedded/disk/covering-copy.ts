@@ -117,9 +117,19 @@ function hasSetAsideChanges({ entries, state }: Saved): boolean {
   return keys.size > 0
 }
 
+/** The argument of `tsunagi store export` or `import` that selects exactly one folder of a store's directory. */
+export function folderUrl(directory: string, path: string): string {
+  return shellWord(`file:${path === directory ? join(path, FIRST_FOLDER) : path}`)
+}
+
+function shellWord(text: string): string {
+  if (/^[\w%+,./:=@-]+$/.test(text)) return text
+  return process.platform === 'win32' ? `"${text}"` : `'${text.replaceAll("'", "'\\''")}'`
+}
+
 /** The command that exports one folder, without the others of its directory. */
 export function exportCommand(store: string, directory: string, path: string): string {
-  return `\`tsunagi store export file:${path === directory ? join(path, FIRST_FOLDER) : path} FILE --store ${store}\``
+  return `\`tsunagi store export ${folderUrl(directory, path)} FILE --store ${shellWord(store)}\``
 }
 
 /** @param paths the folders that have diverged, or the one that has an unfinished merge */
@@ -130,12 +140,20 @@ export function describeSplit(paths: readonly string[]): string {
         'node on 1.1.0 again, with its services and queues, until the merge is over'
 }
 
-/** Tells the operator how to continue from one of the folders. */
-export function splitRemedy(store: string, directory: string, paths: readonly string[]): string {
+/**
+ * Tells the operator how to continue from one of the folders.
+ *
+ * @param member the node that must get the imported data, if this one could never lead with it
+ */
+export function splitRemedy(store: string, directory: string, paths: readonly string[], member?: string): string {
   const exports = paths.map((path) => exportCommand(store, directory, path)).join(' or ')
+  const target = member === undefined ? directory : 'DIRECTORY'
+  const where = member === undefined ? '' : ` on ${member}, with the DIRECTORY that you moved away there`
   return (
     `Nothing in ${directory} was changed. Stop its processes, export the data with ${exports}, and move ${directory} ` +
-    `away. To continue from that data, do the same on the other nodes, and run \`tsunagi store import file:${directory} FILE\``
+    'away. After a restart, the node copies the data of the others. To continue from the exported data instead, do the ' +
+    `same on the other nodes, run \`tsunagi store import ${folderUrl(target, target)} FILE\`${where}, and start ` +
+    `${member ?? 'this node'} first`
   )
 }
 

@@ -3,6 +3,7 @@ import { join } from 'node:path'
 import { errorMessage } from '../../../base/errors.ts'
 import { deferred } from '../../../base/wait.ts'
 import type { EngineContext } from '../../../store/engine/engine.ts'
+import { storeFolderName } from '../../../store/engine/folder-name.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { Saved } from '../replication/log/actions.ts'
 import type { VoterReplica } from '../replication/raft/voter-replica.ts'
@@ -75,9 +76,16 @@ export class Siblings {
 
   /** Why this copy must not found a store: another folder has data, or a store id, that it has not accounted for. */
   get foundingObstacle(): StoreError | undefined {
-    const { path } = this.#directories.options
+    const { path, store } = this.#directories.options
     try {
+      // `tsunagi store import` takes a new directory for the one that holds all stores, and cannot know better.
+      const nested = join(path, storeFolderName(store))
       const paths = folderPaths(path)
+      const isFolder = statSync(nested, { throwIfNoEntry: false })?.isDirectory() && !paths.includes(nested)
+      if (isFolder && inspectFolder(nested).hasData) {
+        return new StoreError('ERR_STORE_DISK', `${nested} has data: stop the node, and move its files up into ${path}`)
+      }
+
       const own = paths.indexOf(this.#host.directory())
       for (const [index, other] of paths.entries()) {
         const obstacle = index === own ? undefined : this.#obstacleIn(inspectFolder(other), index < own)

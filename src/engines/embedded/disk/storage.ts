@@ -90,9 +90,12 @@ export class Storage {
     return this.#writer?.directory ?? this.#path
   }
 
-  /** What the operator can do with this copy once it is split. */
-  get splitRemedy(): string {
-    return splitRemedy(this.#context.name, this.#path, this.#splitPaths ?? [this.directory])
+  /** What the operator can do with this copy once it is split. Undefined if it was never saved. */
+  get splitRemedy(): string | undefined {
+    if (this.#splitPaths === undefined && !this.#replica.hasFiles) return undefined
+    const { name, options } = this.#context
+    const member = this.#replica.copy.mayVote ? undefined : options.members?.[0]
+    return splitRemedy(name, this.#path, this.#splitPaths ?? [this.directory], member)
   }
 
   /** See {@link Siblings.foundingObstacle}. */
@@ -212,7 +215,7 @@ export class Storage {
     const data = { store: name, directory, ...details }
     if (!isDataLoss) return logger.info(data, `store ${name}: ${message}`)
 
-    const outlook = 'If the store has no quorum without this copy, run `tsunagi store recover`'
+    const outlook = 'If the store has no quorum without this copy, run `tsunagi store recover NODE`'
     logger.error(data, `store ${name}: ${message}. ${outlook}`)
     host.conditions.report({
       kind: 'discarded-writes',

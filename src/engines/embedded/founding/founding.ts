@@ -68,7 +68,7 @@ const DOUBT_POLL_MS = 10
 /** How many stores a node remembers on behalf of its peers. */
 const MAX_STORES = 10_000
 const RECOVER =
-  'If no other node has the data, or those that have it are gone for good, run `tsunagi store recover` once'
+  'If no other node has the data, or those that have it are gone for good, run `tsunagi store recover NODE` once'
 
 /** Begins the run of every node that this copy of the module serves. */
 const RUN_PREFIX = `${randomUUID()}/`

@@ -13,7 +13,7 @@ const founds = (founder) => expect.poll(() => founder.hasFounded, SLOW).toBe(tru
 
 async function isBlocked(founder, cause) {
   await expect.poll(() => founder.problem ?? '', SLOW).toMatch(cause)
-  expect(founder.problem).toContain('`tsunagi store recover`')
+  expect(founder.problem).toContain('`tsunagi store recover NODE`')
   expect(founder.hasFounded).toBe(false)
 }
 

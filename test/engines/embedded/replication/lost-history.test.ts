@@ -79,7 +79,7 @@ describe.each([[['a']], [three]])('after the members %j have founded a store aga
 
     expect([...scene.mirror.values()]).toEqual(new Array(10).fill('old'))
     expect(replica.ready).toBe(false)
-    expect(replica.missing).toContain('has another history of this store')
+    expect(replica.split).toContain('has returned without its data')
     expect(scene.loader().replica.table.size).toBe(15)
   })
 })

@@ -1,6 +1,6 @@
 import { compareTerms, Version } from '../../../../store/engine/version.ts'
 import type { Saved, SavedCopy } from '../log/actions.ts'
-import type { Configuration } from '../log/configuration.ts'
+import type { Configuration, VoterInfo } from '../log/configuration.ts'
 import { laterTerm, NO_VERSION, noTerm, VersionVector } from '../log/log.ts'
 import type { Hello, History } from '../log/messages.ts'
 import type { TableState } from '../log/snapshot.ts'
@@ -43,6 +43,11 @@ export abstract class VoterCopy extends VoterFollower {
 
   get copyIds(): readonly string[] {
     return this.copy.ids
+  }
+
+  /** False until this copy is first saved. A node that cannot vote leaves its directory empty. */
+  get hasFiles(): boolean {
+    return this.#hasFiles
   }
 
   restore(saved: Saved): void {
@@ -243,7 +248,10 @@ export abstract class VoterCopy extends VoterFollower {
     }
     const losesNothing = vector.covers(lastPersistent)
     // The other side yields only to a leader, so a side that cannot elect one would otherwise wait forever.
-    if (!mustYield(own, theirs) && !(losesNothing && this.isLeaderlessFor(this.options.lease))) return
+    if (!mustYield(own, theirs)) {
+      if (!this.isLeaderlessFor(this.options.lease)) return
+      if (!losesNothing) return this.#splitIfStranded()
+    }
     if (!losesNothing) return this.markSplit(`this node's copy has writes that the store of ${leader} lacks`)
 
     this.standDown('election')
@@ -257,6 +265,30 @@ export abstract class VoterCopy extends VoterFollower {
     this.findVoters()
     this.emit({ kind: 'yielded', leader })
     this.#reintroduce()
+  }
+
+  /**
+   * Stops this copy if the voters that it needs for a quorum are back under their names, but in another store. They will
+   * neither vote nor yield, so the copy would otherwise serve its old values forever.
+   */
+  #splitIfStranded(): void {
+    const { copy, strangers, voters } = this
+    const hasStartedOver = (voter: VoterInfo): boolean => {
+      const { ids = [], storeId } = strangers.get(voter.name) ?? {}
+      if (storeId === undefined || storeId === copy.storeId || copy.replaces.includes(storeId)) return false
+      return !ids.includes(voter.copy) && voters.holderOf(voter) === undefined
+    }
+    const names = voters.blocking(hasStartedOver).map(({ name }) => name)
+    const isSaving = this.#onStarted !== undefined && this.diskRefusal === undefined
+    if (names.length === 0 || isSaving) return
+    // A node that never votes has its copy only in memory, and that may now be the last one.
+    if (this.options.durable && !this.#hasFiles) return this.startSaving(() => this.#splitIfStranded())
+
+    const who = names.length === 1 ? `the voter ${names[0]} has` : `each of the voters ${names.join(', ')} has`
+    this.markSplit(
+      `${who} returned without its data, and with a new store that lacks this node's writes. If the old directory ` +
+        'still exists, start the voter on it, and restart this node',
+    )
   }
 
   /** Stops taking part in the store for good, and leaves the files as they are. */

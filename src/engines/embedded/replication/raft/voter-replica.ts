@@ -5,7 +5,7 @@ import type { Hello, ReplicaMessage } from '../log/messages.ts'
 import { VoterCopy } from './voter-copy.ts'
 import { VoterLeader } from './voter-leader.ts'
 
-const RECOVER_ADVICE = 'Start them with their directories. If they are gone for good, run `tsunagi store recover`'
+const RECOVER_ADVICE = 'Start them with their directories. If they are gone for good, run `tsunagi store recover NODE`'
 
 /**
  * A store's replica. The protocol is Raft (Ongaro and Ousterhout, 2014) with pre-vote, leadership transfer and joint

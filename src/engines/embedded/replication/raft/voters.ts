@@ -92,6 +92,12 @@ export class Voters {
     return this.quorumValue((name) => (agrees(name) ? 1 : 0)) === 1
   }
 
+  /** The lost voters of a set whose other voters are no majority. Empty if there is no such set. */
+  blocking(isLost: (voter: VoterInfo) => boolean): VoterInfo[] {
+    const set = this.configuration?.sets.find((set) => 2 * set.filter(isLost).length >= set.length)
+    return set?.filter(isLost) ?? []
+  }
+
   /** The highest value that a quorum has reached. `-Infinity` if no quorum is connected. */
   quorumValue(value: (name: string) => number): number {
     let lowest = this.#holders.length === 0 ? NOBODY : Number.POSITIVE_INFINITY
