@@ -97,7 +97,9 @@ async function fetchCopies(cliNode: LocalNode, first: string, timeout: number): 
   for (const node of nodes) {
     const found = await askCopies(cliNode, node, timeout).catch((cause: unknown) => {
       const message = `${node} may have the latest writes, but does not answer: ${errorMessage(cause)}`
-      throw new StoreError('ERR_NO_QUORUM', `${message}. Make it reachable, or stop it`, { cause })
+      const advice =
+        'Make it reachable, or stop it. If its machine is off, wait until its connections time out, after about a minute'
+      throw new StoreError('ERR_NO_QUORUM', `${message}. ${advice}`, { cause })
     })
     copies.push(...found)
     for (const peer of found.flatMap(({ peers }) => peers)) if (!isCliNode(peer)) nodes.add(peer)

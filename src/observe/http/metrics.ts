@@ -130,6 +130,7 @@ export class Metrics {
       nodes: { visible: node.nodes('visible').length, hidden: node.nodes('hidden').length },
       peers: node.peers(),
       links: this.#links.measure(links, views),
+      silentPeers: views.flatMap(({ silentSince, to }) => (silentSince === null ? [] : to)),
       events: this.#events,
       accepted: node.acceptCounts,
       counts: node.counts,
@@ -159,6 +160,8 @@ export interface Measurement extends MeasuredCalls {
   readonly nodes: { readonly visible: number; readonly hidden: number }
   readonly peers: readonly PeerInfo[]
   readonly links: readonly MeasuredLink[]
+  /** The peers whose connections are open, but that do not answer pings. */
+  readonly silentPeers: readonly string[]
   readonly events: EventCounts
   readonly accepted: AcceptCounts
   readonly counts: ProcessCounts
@@ -349,15 +352,18 @@ const STORE_METRICS: readonly MetricRow[] = [
 ]
 
 /** The embedded stores whose voters this node knows. */
-function quorums({ stores }: Measurement): (QuorumView & { readonly name: string })[] {
-  return stores.flatMap(({ name, voters = [] }) => (voters.length === 0 ? [] : { name, ...measureQuorum(voters) }))
+function quorums({ silentPeers, stores }: Measurement): (QuorumView & { readonly name: string })[] {
+  return stores.flatMap(({ name, voters = [] }) => {
+    const heard = voters.map((it) => ({ ...it, isConnected: it.isConnected && !silentPeers.includes(it.node) }))
+    return voters.length === 0 ? [] : { name, ...measureQuorum(heard) }
+  })
 }
 
 const QUORUM_METRICS: readonly MetricRow[] = metricsPerItem('store', quorums, [
   ['tsunagi_store_voters', 'Voters of an embedded store, including missing ones.', (it) => it.voters.length],
   [
     'tsunagi_store_missing_voters',
-    'Voters that this node is not connected to.',
+    'Voters that this node is not connected to, or that do not respond.',
     (it) => it.voters.filter(({ isConnected }) => !isConnected).length,
   ],
   ['tsunagi_store_voter_machines', 'Machines that the connected voters run on.', (it) => it.machines],

@@ -5,6 +5,7 @@ import type { ClusterModel } from '../model/cluster-model.ts'
 import type { StoreReport } from '../schema/report.ts'
 import type { Notice, QuorumView } from '../schema/view.ts'
 import { formatList } from './finding.ts'
+import { findSilence } from './silent-links.ts'
 import { groupOpenStores, type StoreOnNode } from './store-problems.ts'
 
 const MAX_NAMED_STORES = 3
@@ -40,8 +41,9 @@ export function findQuorum(model: ClusterModel, open: readonly StoreOnNode[]): Q
     .sort((a, b) => Number(b.role === 'loader') - Number(a.role === 'loader') || b.sequence - a.sequence)
   if (!best?.voters) return null
 
-  // A frozen voter keeps its connections, but acknowledges nothing.
-  const responds = (node: string): boolean => model.find(node)?.answer.state !== 'late'
+  // A voter that is frozen, or whose machine has vanished, keeps its connections for a while, but acknowledges nothing.
+  const { unresponsive } = findSilence(model)
+  const responds = (node: string): boolean => model.find(node)?.answer.state !== 'late' && !unresponsive.has(node)
   return measureQuorum(best.voters.map((it) => ({ ...it, isConnected: it.isConnected && responds(it.node) })))
 }
 

@@ -24,7 +24,8 @@ const ALL = {
     level: 'alarm',
     one: () => 'Split',
     many: (count) => `${count} splits`,
-    advice: 'Check the network between the two sides. The nodes reconnect automatically.',
+    advice:
+      'Check the network between the two sides. The nodes reconnect automatically. If the unreachable nodes are gone for good, run `tsunagi status --dismiss NODE` for each.',
     clears: 'when the two sides reconnect',
     steady: 0,
     dismissible: true,

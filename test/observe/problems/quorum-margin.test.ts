@@ -28,8 +28,20 @@ describe('the margin of a quorum', () => {
     expect(measureQuorum(votersOn(machines)).summary).toBe(text)
   })
 
+  it('does not count voters whose connections are open, but silent', () => {
+    const cluster = new FakeCluster()
+    cluster.full('a@h', 'b@h', 'c@h')
+    const links = ['b@h', 'c@h'].map((to) => ({ to, silentSince: cluster.now }))
+    cluster.lasting(() => cluster.report('a@h', links, { stores: [store('jobs', 'xyz')] }))
+    expect(buildStores(cluster.model).stores[0].quorum.summary).toBe('1 of 3 voters on 1 machine, no quorum')
+
+    const from = { stores: [{ name: 'jobs', voters: votersOn('xyz') }], silentPeers: ['b@h', 'c@h'] }
+    const rows = METRIC_ROWS.filter(({ name }) => /missing_voters|survives/.test(name))
+    expect(rows.map(({ samples }) => [...samples(from)][0][1])).toEqual([2, 0])
+  })
+
   it('is exported for embedded stores only', () => {
-    const from = { stores: [{ name: 'embedded', voters: votersOn('wxyZ') }, { name: 'postgres' }] }
+    const from = { stores: [{ name: 'embedded', voters: votersOn('wxyZ') }, { name: 'postgres' }], silentPeers: [] }
     const rows = METRIC_ROWS.filter(({ name }) => /voter|survives/.test(name))
     expect(rows.map(({ samples }) => [...samples(from)])).toEqual([4, 1, 3, 0].map((n) => [[{ store: 'embedded' }, n]]))
   })

@@ -285,6 +285,7 @@ describe('the verdict', () => {
       expect(stage.verdict()).toMatchObject({
         level: 'alarm',
         text: 'Split: here: a b | unreachable: c d',
+        problems: [{ advice: expect.stringContaining('status --dismiss NODE'), dismissible: ['c@there', 'd@there'] }],
         since: 1_000_000,
       })
     })

@@ -236,8 +236,16 @@ export class Backing<C extends Candidate> {
   get reason(): string {
     const pledge = this.#pledge
     if (pledge === undefined) return this.#own === undefined ? 'has not agreed yet' : 'is creating the store itself'
-    const isGone = !pledge.isConnected || !isSame(this.#requests.get(pledge.node)?.ballot, pledge.ballot)
+    const isGone = this.activeCandidate === undefined
     return `has agreed that ${pledge.node} creates the store${isGone ? ', which it may have done' : ''}`
+  }
+
+  /** The node that this one backs, while it is connected and still asks for that. */
+  get activeCandidate(): string | undefined {
+    const pledge = this.#pledge
+    return pledge?.isConnected && isSame(this.#requests.get(pledge.node)?.ballot, pledge.ballot)
+      ? pledge.node
+      : undefined
   }
 
   #canvass(backers: readonly string[], isDue: boolean): boolean {

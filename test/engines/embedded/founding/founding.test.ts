@@ -38,7 +38,8 @@ describe('founding', () => {
     const founders = cluster.nodes.slice(1).map((node) => openFounder(node))
     expect(founders.map(({ problem }) => problem)).toEqual([undefined, undefined, undefined])
     await founds(founders[0])
-    await isBlocked(founders[2], /node2@127.0.0.1/)
+    await expect.poll(() => founders[2].problem ?? '', SLOW).toContain('node2@127.0.0.1')
+    expect(founders[2].problem).not.toContain('recover')
     expect(founders[1].hasFounded).toBe(false)
 
     founders[0].close()

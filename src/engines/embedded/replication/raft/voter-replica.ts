@@ -129,7 +129,7 @@ export class VoterReplica extends VoterCopy {
     if (last !== '' && !this.isConnected(last) && voters.names.size > 1) {
       return `this node is not connected to ${last}, which the other voters may still follow. Check the link between the two`
     }
-    const others = [...voters.names].filter((name) => name !== options.self)
+    const others = [...voters.names].filter((name) => name !== options.self).sort()
     if (others.length === 0) return 'this node is the only voter, and has not saved its new term. Check its disk'
     return `too few of the voters ${others.join(', ')} respond. Check for a blocked process, or a failed disk`
   }

@@ -48,7 +48,7 @@ export class Voters {
 
   /** The names of the voters whose copies no connected node has. */
   get missing(): string[] {
-    return [...new Set(this.all.filter((voter) => this.holderOf(voter) === undefined).map(({ name }) => name))]
+    return [...new Set(this.all.filter((voter) => this.holderOf(voter) === undefined).map(({ name }) => name))].sort()
   }
 
   /** See `EngineStatus.voters`. A voter has the name of the node that now has its copy. */

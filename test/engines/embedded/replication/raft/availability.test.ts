@@ -20,6 +20,13 @@ describe('the reason why a node is not ready', () => {
     )
   })
 
+  it('is the same whatever the order of the voters, so that the stores share one alarm', () => {
+    const { replica } = without(startVoter(), 'b', 'c')
+    const { configuration } = replica.voters
+    replica.voters.update({ ...configuration, sets: configuration.sets.map((set) => set.toReversed()) })
+    expect(replica.missing).toMatch(/^there is no quorum without b, c\./)
+  })
+
   it('is that a new store needs all members', () => {
     const empty = new Driver(new VoterReplica({ ...OPTIONS, members: ['a', 'b', 'c'] }))
     empty.receive('b', hello('b', { storeId: undefined }))
