@@ -63,7 +63,10 @@ for (const replicas of scalesTo) {
 }
 
 log('auditing')
-const [, rolloutLog] = readFileSync(logFile, 'utf8').split('rolling out')
+const [, rolloutLog, ...scalingLogs] = readFileSync(logFile, 'utf8').split(/rolling out|scaling to/)
 // A store warns when a pod is slow to start, which depends on the machine.
-const warnings = rolloutLog.match(/tsunagi: (?!listens on|store \S+ is not ready).*/g) ?? []
+const warningsIn = (text) => text.match(/tsunagi: (?!listens on|store \S+ is not ready).*/g) ?? []
+// If the cache still lists only the pods from before the rollout, a pod without peers rightly says that none of them answers.
+const isAboutOldPods = (warning) => hasDnsCache && /topology \S+ (no node answers on|the EPMD at)/.test(warning)
+const warnings = [...warningsIn(rolloutLog), ...scalingLogs.flatMap(warningsIn).filter((it) => !isAboutOldPods(it))]
 finish([...(await checker.audit()), ...warnings], checker.summary)
