@@ -63,8 +63,11 @@ async function runChild({ entry }) {
   /** Keeps V8 from optimizing the copies away. @type {unknown[]} */
   const latest = []
   for (let i = 0; i < 1000; i++) {
-    pubsub.subscribe('callbacks', { onMessage: (/** @type {unknown} */ message) => {
- latest[i] = message } })
+    pubsub.subscribe('callbacks', {
+      onMessage: (/** @type {unknown} */ message) => {
+        latest[i] = message
+      },
+    })
     void (async () => {
       for await (latest[i] of pubsub.subscribe('iterators'));
     })()

@@ -2845,12 +2845,9 @@ function detachBytes(bytes) {
 	copy.set(bytes);
 	return copy;
 }
-// src/erlang/term/lost-data.ts
-function isIterable(object) {
-	return Symbol.iterator in object || Symbol.asyncIterator in object;
-}
 function rejectIterable(object) {
-	if (isIterable(object)) throw new EncodeError("an iterable object would lose its items (convert it to an array)");
+	if (Symbol.asyncIterator in object) throw new EncodeError("an async iterable object would lose its items");
+	if (Symbol.iterator in object) throw new EncodeError("an iterable object would lose its items (convert it to an array)");
 }
 function rejectSubclassFields(value) {
 	const prototype = Object.getPrototypeOf(value);

@@ -1,7 +1,5 @@
-import { totalmem } from 'node:os'
+// Built-in modules are loaded on use, because importing the package loads this file.
 import { env, execArgv, memoryUsage, versions } from 'node:process'
-import { getHeapSpaceStatistics, getHeapStatistics } from 'node:v8'
-import { resourceLimits } from 'node:worker_threads'
 
 /** Bun has no heap limit. Its `node:v8` invents one, and walks the whole heap for each statistic. */
 const isBun = versions.bun !== undefined
@@ -24,13 +22,14 @@ export function readMemoryUsage(): NodeJS.MemoryUsage {
  * the young generation, which long-lived data cannot use, and which is a large part of a small heap.
  */
 export function heapLimitBytes(): number {
-  if (isBun) limitBytes ??= totalmem()
+  if (isBun) limitBytes ??= process.getBuiltinModule('node:os').totalmem()
   if (limitBytes !== undefined) return limitBytes
 
+  const { resourceLimits } = process.getBuiltinModule('node:worker_threads')
   const flags = `${env.NODE_OPTIONS ?? ''} ${execArgv.join(' ')}`
   const flag = [...flags.matchAll(/--max[-_]old[-_]space[-_]size[= ](\d+)/g)].at(-1)?.[1]
   const megabytes = Number(flag ?? 0) || resourceLimits.maxOldGenerationSizeMb || Number.POSITIVE_INFINITY
-  limitBytes = Math.min(megabytes * 2 ** 20, getHeapStatistics().heap_size_limit)
+  limitBytes = Math.min(megabytes * 2 ** 20, process.getBuiltinModule('node:v8').getHeapStatistics().heap_size_limit)
   return limitBytes
 }
 
@@ -38,8 +37,9 @@ export function heapLimitBytes(): number {
 export function heapUsedBytes(): number {
   if (isBun) return readMemoryUsage().heapUsed
 
+  const spaces = process.getBuiltinModule('node:v8').getHeapSpaceStatistics()
   let bytes = 0
-  for (const space of getHeapSpaceStatistics()) if (!space.space_name.startsWith('new_')) bytes += space.space_used_size
+  for (const space of spaces) if (!space.space_name.startsWith('new_')) bytes += space.space_used_size
   return bytes
 }
 

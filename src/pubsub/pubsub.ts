@@ -375,7 +375,9 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   /** Returns all events from now on as an async iterator. It throws `ERR_LIMIT` if its reader falls too far behind. */
-  events(options: { readonly signal?: AbortSignal | undefined } = {}): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
+  events(
+    options: { readonly signal?: AbortSignal | undefined } = {},
+  ): AsyncIterableIterator<PubSubEvent> & AsyncDisposable {
     rejectUnknownOptions(options, ['signal'])
     this.#assertOpen()
     return this.#reports.events(options.signal, internalsOf(this.#host).limits)

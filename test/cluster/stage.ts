@@ -1,4 +1,5 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { defaultLimits } from '../../src/base/limits.ts'
 import { splitNodeName } from '../../src/base/node-name.ts'
 import { Topology } from '../../src/cluster/topology.ts'
 import type { TopologyOptions } from '../../src/cluster/topology-options.ts'
@@ -25,7 +26,7 @@ export class FakeHost {
   readonly cookie = 'a secret'
   readonly epmd = undefined
   readonly visible = false
-  readonly limits = { topologyNames: 10_000 }
+  readonly limits = { ...defaultLimits }
   readonly initialDiscovery = { add() {}, setDiscovery() {}, announced() {} }
   /** Whether every dial succeeds immediately. */
   easy = true

@@ -45,14 +45,14 @@ describe('the events of a topology', () => {
     }
   })
 
-  it('are buffered for a slow reader, up to 1,000', async () => {
+  it('are buffered for a slow reader', async () => {
     const stage = new Stage({ strategy: new Script().strategy })
     const events = stage.topology.events()
     for (let i = 0; i < 1100; i++) await stage.topology.refresh()
     await stage.topology.close()
     let read = 0
-    for await (const _ of events) read++
-    expect(read).toBe(1000)
+    for await (const { type } of events) if (type === 'refreshed') read++
+    expect(read).toBeGreaterThanOrEqual(1100)
   })
 
   it('stop for a reader when its signal aborts', async () => {

@@ -108,8 +108,16 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'store/values/watches',
     'other processes can have 10,000 watches of a store, and the next one gets an error',
   ],
-  'Retained topics, including cleared ones': ['pubsub/retained', 'warns once at the default number of topics, with %o'],
-  'Encoded size of all retained values': ['pubsub/retained', 'warns at the default size, with values of %o MiB'],
+  'Retained topics': ['pubsub/retained', 'refuse a 1,001st topic until one is cleared, with %o'],
+  'Encoded size of all retained values': ['pubsub/retained', 'refuse a value beyond 16 MiB'],
+  "Unread items in a node's iterators: subscriptions, `presence.watch`, monitors and `events()`": [
+    'base/queue',
+    'fail the fullest when their budget is used up, which makes room for the others',
+  ],
+  'Unread messages in a subscription with `overflow`': [
+    'pubsub/pubsub',
+    'drops the newest message, the oldest, or closes when its buffer is full',
+  ],
   'Unread items per stream': ['calls/streams/streams', 'widens the window in items, but not in bytes'],
   'Unread bytes per stream': [
     'calls/streams/read-ahead-bytes',

@@ -42,17 +42,19 @@ export function encodeCallValue(value: unknown, types: TypeRegistry | undefined)
   try {
     return encodeAnyKeys(withPlainInstances(value, types), types)
   } catch (error) {
-    if (!(error instanceof EncodeError) || !error.message.startsWith('an instance of ')) throw error
-    throw Object.assign(new EncodeError(`${error.message}. ${adviceFor(error, value, types)}`), { path: error.path })
+    const advice = error instanceof EncodeError ? adviceFor(error, value, types) : undefined
+    if (advice === undefined) throw error
+    const { message, path } = error as EncodeError
+    throw Object.assign(new EncodeError(`${message}. ${advice}`), { path })
   }
 }
 
-function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | undefined): string {
-  if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
-  if (error.message.startsWith('an instance of UploadedBytes ')) return 'Pass an uploaded file as its own argument.'
+function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | undefined): string | undefined {
   if (Symbol.asyncIterator in new Object(valueAt(value, error.path))) {
-    return 'A stream must be the whole result or a whole argument. Send the other fields separately, or as its first item.'
+    return "A stream must be the whole result or its own argument, and so must an uploaded file. Send the other fields separately, or as the stream's first item."
   }
+  if (!error.message.startsWith('an instance of ')) return undefined
+  if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
   if (types !== undefined && !types.sendsInstances && isSendableAsPlain(value, types)) {
     return "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
   }

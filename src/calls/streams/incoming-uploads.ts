@@ -24,14 +24,6 @@ export interface UploadedFile extends AsyncIterable<Uint8Array> {
   readonly lastModified: number | undefined
 }
 
-/**
- * The encoder ignores symbol keys, so a file inside another value would arrive without its bytes. A field of this class
- * makes the encoder reject the file, and any copy of it.
- */
-class UploadedBytes {
-  toJSON(): undefined {}
-}
-
 /** Sends a `pull` message. Without a count, it stops the upload. */
 type Pull = (index: number, count?: number) => void
 
@@ -198,7 +190,7 @@ function createArgument({ file, kind }: UploadHeader, reader: SourceReader): obj
       if (iterator.isUsed) throw alreadyRead()
       return iterator
     }
-    return { name, lastModified, size, type, bytes: new UploadedBytes(), [Symbol.asyncIterator]: open }
+    return { name, lastModified, size, type, [Symbol.asyncIterator]: open }
   }
   if (kind === 'web') {
     const pull = async (out: ReadableStreamDefaultController): Promise<void> => {

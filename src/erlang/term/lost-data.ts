@@ -11,7 +11,9 @@ export function isIterable(object: object): boolean {
 
 /** An object literal's items are behind a symbol key, which is not sent. @throws EncodeError */
 export function rejectIterable(object: object): void {
-  if (isIterable(object)) throw new EncodeError('an iterable object would lose its items (convert it to an array)')
+  if (Symbol.asyncIterator in object) throw new EncodeError('an async iterable object would lose its items')
+  if (Symbol.iterator in object)
+    throw new EncodeError('an iterable object would lose its items (convert it to an array)')
 }
 
 /** An instance of a subclass is sent as its built-in, which has no place for fields. @throws EncodeError */

@@ -60,9 +60,9 @@ describe('an idle link', () => {
 
   it('survives the shorter tick time of a peer, whose every other tick is answered', async () => {
     await using cluster = await Cluster.create()
-    const { a, b, total, advance } = await connect(cluster, NET_TICK_TIME_MS / 100)
+    const { a, b, total, advance } = await connect(cluster, NET_TICK_TIME_MS / 60)
     const bytes = total('bytesOut')
-    for (let round = 0; round <= ROUNDS; round++) await advance(['a'], INTERVAL_MS / 100)
+    for (let round = 0; round <= ROUNDS; round++) await advance(['a'], INTERVAL_MS / 60)
 
     expect(a.nodes()).toEqual([b.name])
     expect((total('bytesOut') - bytes) / TICK_BYTES).toBe(ROUNDS + ROUNDS / 2)

@@ -5,7 +5,7 @@ import { createClient } from '../../../src/elixir/client/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import { Cluster } from '../../support/cluster.ts'
 
-it('warns once about each misspelled event or idempotent method', async () => {
+it('warns once about each misspelled event', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
   using emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
@@ -14,14 +14,20 @@ it('warns once about each misspelled event or idempotent method', async () => {
   for (let i = 0; i < 2; i++) node.on('nodeUp' as 'nodeup', () => {})
   node.store().once('changed' as 'change', () => {})
   node.pubsub('Shop').on('message' as 'closed', () => {})
-  createClient(node, 'app@*', 'Accounts', { specs: { getUser: [] }, idempotent: ['getUser', 'get_user', 'count'] })
 
   expect(emitWarning.mock.calls.map(([warning]) => warning)).toEqual([
     'a node has no event nodeUp (did you mean nodeup?)',
     'a store has no event changed (did you mean change?)',
     expect.stringContaining('a pub/sub has no event message (its events are dropped, '),
-    'idempotent: the client of Accounts has no method get_user (did you mean getUser?)',
   ])
+})
+
+it("rejects a misspelled idempotent method of an Elixir module's client", async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const options = { specs: { getUser: [] }, idempotent: ['getUser', 'count', 'get_user'] }
+
+  expect(() => createClient(node, 'app@*', 'Accounts', options)).toThrow('no method get_user (did you mean getUser?')
 })
 
 it('suggests stores for a URL in store, without showing the URL', async () => {

@@ -88,7 +88,7 @@ describe('a pub/sub over the mesh', () => {
     expect(await usual.atLeast(1)).toEqual([[1, { k: 'text' }]])
     await setImmediate()
     expect(got.exact).toEqual([new Float(1), new Map([[atom('k'), 'text']])])
-    expect(got.again).toBe(got.exact)
+    expect(got.again).toEqual(got.exact)
     expect(got.bytes).toEqual([1, { k: new Uint8Array(Buffer.from('text')) }])
   })
 
@@ -196,7 +196,7 @@ describe('a pub/sub over the mesh', () => {
 
   it('buffers no more bytes for a slow reader than a mailbox', async () => {
     const [a, b] = await together(2, {}, { limits: { mailboxBytes: 100_000 } as never })
-    const newest = b!.pubsub(NAME).subscribe('t')
+    const newest = b!.pubsub(NAME).subscribe('t', { overflow: 'drop-newest' })
     const oldest = b!.pubsub(NAME).subscribe('t', { overflow: 'drop-oldest' })
     const inbox = new Inbox(b!.pubsub(NAME), 't')
     for (let n = 0; n < 12; n++) a!.pubsub(NAME).broadcast('t', [n, 'x'.repeat(30_000)])

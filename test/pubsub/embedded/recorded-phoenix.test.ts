@@ -65,7 +65,11 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
     const { replica } = trackerMessage(decode(bytesOf(recording, 'heartbeat-empty'), LOSSLESS)) as TrackerMessage
     let presence: Presence
     const people = async (...expected: string[]): Promise<void> => {
-      const list = (): string[] => presence.present('lobby').map(({ key }) => print(key)).sort()
+      const list = (): string[] =>
+        presence
+          .present('lobby')
+          .map(({ key }) => print(key))
+          .sort()
       await vi.waitFor(() => expect(list()).toEqual(expected), patient)
     }
     /** Resolves to a message of our tracker. */
