@@ -1,11 +1,5 @@
 import type { Namespace } from 'socket.io'
-import type {
-  BroadcastOptions,
-  ClusterAdapterOptions,
-  ClusterMessage,
-  ClusterResponse,
-  Session,
-} from 'socket.io-adapter'
+import type { BroadcastOptions, ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
 import { bindContext } from '../base/async-context.ts'
 import { checkNode, withNode } from '../base/node-argument.ts'
 import { engine as checkEngine, duration, type Resolved, resolveOptions, string } from '../base/options.ts'
@@ -32,7 +26,11 @@ import { Standbys } from './socket-io/standbys.ts'
 import { senderName } from './socket-io/vector-clock.ts'
 
 /** Options of {@link createAdapter}. */
-export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
+export interface TsunagiAdapterOptions {
+  /** How often the servers send each other a heartbeat, in milliseconds. Default 5,000. */
+  readonly heartbeatInterval?: number | undefined
+  /** How long a server may be silent before it counts as down, in milliseconds. Default 10,000. */
+  readonly heartbeatTimeout?: number | undefined
   /**
    * The name of the pub/sub that connects the servers. Two applications in one cluster need different names. Default
    * `'socket.io'`.

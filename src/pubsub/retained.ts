@@ -41,6 +41,8 @@ const VALUE_OVERHEAD_BYTES = 256
  * these values are only evicted at this multiple of the default size.
  */
 const REMOTE_HEADROOM = 4
+/** Cleared topics have their own allowance, so that live values never push them out. It fits about 10,000 topics. */
+export const MAX_CLEARED_BYTES = 4 * 2 ** 20
 
 const VERSION = Buffer.from([131])
 /** The value of a topic that has been cleared. It is kept so that an older value cannot return. */
@@ -57,7 +59,7 @@ export class RetainedValues {
   readonly #onLost: ((topic: string) => void) | undefined
   /** In the order they were stored. */
   readonly #values = new Map<string, Retained>()
-  /** The topics in `#values` that have been cleared, with their total size. They give way to values. */
+  /** The topics in `#values` that have been cleared, with their total size. They do not count toward the limits. */
   readonly #cleared = new Set<string>()
   #clearedBytes = 0
   #bytes = 0
@@ -112,7 +114,7 @@ export class RetainedValues {
       topics: replaced === undefined ? 1 : 0,
       bytes: storedBytes(topic, encoded) - (replaced === undefined ? 0 : storedBytes(topic, replaced.encoded)),
     }
-    const used = { topics: this.#values.size - this.#cleared.size, bytes: this.#bytes - this.#clearedBytes }
+    const used = this.#live
     for (const limit of ['topics', 'bytes'] as const) {
       const max = this.#limits[limit]
       if (this.#chosen[limit] !== undefined || growth[limit] <= 0 || used[limit] + growth[limit] <= max) continue
@@ -150,15 +152,22 @@ export class RetainedValues {
     return true
   }
 
+  /** The number and size of the values that have not been cleared. */
+  get #live(): Defined<RetainOptions> {
+    return { topics: this.#values.size - this.#cleared.size, bytes: this.#bytes - this.#clearedBytes }
+  }
+
   #evict(): void {
     for (const topic of this.#cleared) {
-      if (this.#values.size <= this.#limits.topics && this.#bytes <= this.#limits.bytes) return
+      if (this.#clearedBytes <= MAX_CLEARED_BYTES) break
       this.#delete(topic)
     }
 
     for (const topic of this.#values.keys()) {
-      const hasTooMany = this.#values.size > (this.#chosen.topics ?? Number.POSITIVE_INFINITY)
-      if (!hasTooMany && this.#bytes <= this.maxBytes) return
+      const { topics, bytes } = this.#live
+      const hasTooMany = topics > (this.#chosen.topics ?? Number.POSITIVE_INFINITY)
+      if (!hasTooMany && bytes <= this.maxBytes) return
+      if (this.#cleared.has(topic)) continue
       this.#delete(topic)
       if (!hasTooMany && this.#chosen.bytes === undefined) this.#onLost?.(topic)
     }

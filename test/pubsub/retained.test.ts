@@ -94,6 +94,14 @@ describe('the limits on retained values', () => {
     expect([replay(0), replay(1009)]).toEqual([[], [1009]])
   })
 
+  it('do not make a node forget that a topic was cleared', () => {
+    const values = new RetainedValues({ topics: 2, bytes: 1000 }, undefined, {})
+    const old = values.stamp('b')
+    values.put('cleared', values.stamp('a'), undefined)
+    for (let i = 0; i < 2000; i++) for (const value of [i, undefined]) values.put(`t${i}`, values.stamp('a'), value)
+    expect(values.put('cleared', old, 'stale')).toBe(false)
+  })
+
   it("leave room for other nodes' values, and report the loss of one", () => {
     const lost: string[] = []
     const values = new RetainedValues({ topics: 1, bytes: 1000 }, undefined, {}, (topic) => lost.push(topic))

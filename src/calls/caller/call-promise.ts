@@ -27,7 +27,8 @@ function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
 
   return {
     next: () => open?.next() ?? opened.then((stream) => stream.next()),
-    return: async () => (await opened).return?.() ?? { done: true, value: undefined },
+    // A stream that never opened has nothing to close. V8's `Array.fromAsync` repeats a `return()` that rejects, forever.
+    return: async () => (await opened.catch(() => undefined))?.return?.() ?? { done: true, value: undefined },
     [Symbol.asyncIterator]() {
       return this
     },

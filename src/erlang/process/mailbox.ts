@@ -1,6 +1,6 @@
 import { bindContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
-import { TsunagiError } from '../../base/errors.ts'
+import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
@@ -361,6 +361,8 @@ export interface Receiver {
 export function receive(from: Receiver, match: Match | undefined, options: ReceiveOptions): Promise<Term> {
   const { timeout = Number.POSITIVE_INFINITY, signal } = options
   try {
+    if (match !== undefined && typeof match !== 'function')
+      throw new OptionError('match', match, 'a function or undefined, as in receive(undefined, { timeout })')
     rejectUnknownOptions(options, RECEIVE_OPTIONS)
     duration(timeout, 'timeout')
     signal?.throwIfAborted()

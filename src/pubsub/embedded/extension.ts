@@ -11,7 +11,7 @@ import { isList } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { EngineContext, PubSubHost } from '../engine.ts'
-import type { RetainedStamp } from '../retained.ts'
+import { MAX_CLEARED_BYTES, type RetainedStamp } from '../retained.ts'
 import { readStamp } from './messages.ts'
 
 /** The pg scope in which Tsunagi nodes find each other. Each pub/sub is a group. */
@@ -195,7 +195,7 @@ export class TsunagiExtension {
     if (retained === undefined) return
 
     // Request no more than this node can keep. Otherwise, syncing with a node that keeps more would never finish.
-    for (let left = retained.maxBytes; left > 0; left -= MAX_REPLY_BYTES) {
+    for (let left = retained.maxBytes + MAX_CLEARED_BYTES; left > 0; left -= MAX_REPLY_BYTES) {
       const pid = this.#byNode.get(node)
       if (pid === undefined) return
       const digest = Array.from(retained.all(), ({ topic, stamp }) =>

@@ -70,6 +70,14 @@ describe.each(['another node', 'the same node'])('a stream from %s', (where) => 
     expect(await toArray(remote.count(1000))).toEqual(Array.from({ length: 1000 }, (_, i) => i + 1))
   })
 
+  it('can be closed after it has failed to open', async () => {
+    const { remote } = await setup(where)
+    const iterator = (remote as unknown as { absent(): AsyncGenerator }).absent()[Symbol.asyncIterator]()
+
+    await expect(iterator.next()).rejects.toThrow('absent')
+    expect(await iterator.return(undefined)).toEqual({ done: true, value: undefined })
+  })
+
   it('can come from any async iterable, and can be awaited first', async () => {
     const { remote } = await setup(where)
     const lines = await remote.lines()

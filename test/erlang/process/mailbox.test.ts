@@ -245,6 +245,10 @@ describe('a selective receive', () => {
     expect(mailbox.length).toBe(1)
   })
 
+  it.each([{ timeout: 100 }, 100])('rejects %o in place of a match', async (match) => {
+    await expect(make().receive(match as never, {})).rejects.toMatchObject({ option: 'match' })
+  })
+
   it('rejects an invalid timeout', async () => {
     await expect(make().receive(undefined, { timeout: -1 })).rejects.toMatchObject({ option: 'timeout' })
   })
