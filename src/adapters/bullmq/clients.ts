@@ -53,8 +53,7 @@ export class ClientMonitor {
     this.#onExit = onExit
     this.#signal = signal
 
-    const connected = new Set([node.name, ...node.nodes()])
-    for (const client of clientsWithJobs()) if (!connected.has(clientNode(client))) this.#startProbing(client)
+    for (const client of clientsWithJobs()) if (!this.#isConnected(client)) this.#startProbing(client)
   }
 
   /** Records a request from a client. */
@@ -70,6 +69,12 @@ export class ClientMonitor {
   handleNodeDown(node: string): void {
     this.#current.delete(node)
     for (const client of this.#clientsWithJobs()) if (clientNode(client) === node) this.#startProbing(client)
+  }
+
+  /** `node.nodes()` omits a leaving node, which has closed its port but is still finishing its jobs. */
+  #isConnected(client: string): boolean {
+    const name = clientNode(client)
+    return name === this.#node.name || this.#node.links().some(({ node }) => node === name)
   }
 
   #startProbing(client: string): void {
@@ -101,7 +106,7 @@ export class ClientMonitor {
       hasAccepted ||= result === 'accepted'
 
       await pause(hasAccepted ? backoff.next() : Math.max(0, deadline - clock.now()), clock, this.#signal)
-      if (this.#node.nodes().includes(clientNode(client))) return false
+      if (this.#isConnected(client)) return false
       if (!hasAccepted) return true
     } while ([...this.#clientsWithJobs()].includes(client))
     return false

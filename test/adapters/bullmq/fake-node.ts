@@ -9,7 +9,8 @@ export function fakeNode() {
   const groups = new Map<string, { node: string }[]>()
   const members = (group: string) => groups.get(group) ?? []
   const scope = { members, groups: () => [...groups.keys()] }
-  const node = { name: 'self@host', clock, nodes: () => [...connected], pg: () => scope, spawn() {} }
+  const links = () => Array.from(connected, (node) => ({ node }))
+  const node = { name: 'self@host', clock, nodes: () => [...connected], links, pg: () => scope, spawn() {} }
 
   return {
     clock,

@@ -71,6 +71,27 @@ describe('the queues of several nodes', () => {
     expect(await all.jobs.getJobCounts('completed')).toEqual({ completed: 2 })
   })
 
+  it('leave a job with its leaving worker when they move', async () => {
+    await using all = await scene()
+    const [started, gate] = [deferred(), deferred()]
+    all.work(() => {
+      started.resolve()
+      return gate.promise
+    })
+    await all.jobs.add('slow', {})
+    await started.promise
+    const left = all.user.leave()
+    await expect.poll(() => all.second.nodes(), SOON).not.toContain(all.user.name)
+
+    await all.first.leave()
+    const next = await all.jobs.add('next', {})
+    gate.resolve()
+    await left
+
+    expect(await all.jobs.getWaiting()).toMatchObject([{ id: next.id }])
+    expect(await all.jobs.getCompletedCount()).toBe(1)
+  })
+
   it('leave a job with its worker during a brief disconnect', async () => {
     await using all = await scene()
     const starts: string[] = []

@@ -131,7 +131,7 @@ export class VoterReplica extends VoterCopy {
     }
     const others = [...voters.names].filter((name) => name !== options.self).sort()
     if (others.length === 0) return 'this node is the only voter, and has not saved its new term. Check its disk'
-    return `too few of the voters ${others.join(', ')} respond. Check for a blocked process, or a failed disk`
+    return `too few of the voters ${others.join(', ')} respond. Check their machines, the network and their disks, or look for a blocked process`
   }
 
   protected refusal(): Refusal | undefined {
