@@ -2,7 +2,7 @@
 // is copied from a template. Everything else passes through the codec, which also rejects what could not be sent.
 import { detachBytes } from '../../base/detach-bytes.ts'
 import { Decoder } from './decoder.ts'
-import { copyRecordMeta } from './ecto-records.ts'
+import { copyRecordMeta, noteFields } from './ecto-records.ts'
 import { encodeTerm } from './encode.ts'
 import { exact } from './exact.ts'
 import { UnmarkedMaps } from './js-values.ts'
@@ -70,7 +70,7 @@ function mapTemplate(original: Map<Term, Term>, pairs: Template): Template {
   return new BuiltTemplate(() => {
     const map = copyRecordMeta(record, new Map(fromTemplate(pairs) as [Term, Term][]))
     if (isUnmarked) UnmarkedMaps.add(map)
-    return map
+    return noteFields(map)
   })
 }
 

@@ -2,7 +2,7 @@
 // decoding again, because the strings are shared, and the template knows where the nested objects are.
 // `bench/store/copies.mjs` measures it.
 import { isAtom } from './atom.ts'
-import { copyRecordMeta, recordMeta } from './ecto-records.ts'
+import { copyRecordMeta, noteFields, recordMeta } from './ecto-records.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
 import { isIterable } from './lost-data.ts'
 import { type Term, Tuple } from './term.ts'
@@ -112,6 +112,13 @@ class FieldsTemplate extends ObjectTemplate {
   }
 }
 
+/** A converted struct. As in a decoded one, the objects in its fields keep their Elixir types when they are sent alone. */
+class RecordTemplate extends FieldsTemplate {
+  override copy(): object {
+    return noteFields(super.copy())
+  }
+}
+
 /** An object with many keys. */
 class TableTemplate extends ObjectTemplate {
   readonly #keys: readonly string[]
@@ -151,13 +158,17 @@ function listTemplate(list: readonly unknown[], depth: number, other: Fallback):
 
 function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectTemplate | typeof NO_TEMPLATE {
   const keys = Object.keys(object)
-  if (keys.length > MAX_SPREAD_KEYS && recordMeta(object) === undefined) {
+  const isRecord = recordMeta(object) !== undefined
+  if (keys.length > MAX_SPREAD_KEYS && !isRecord) {
     const values = listTemplate(Object.values(object), depth, other)
     return values === NO_TEMPLATE ? values : new TableTemplate(keys, values as ObjectTemplate)
   }
 
+  // A spread of an original struct would share its term, whereas a decoded copy has only an outline.
   const fields: Record<string, unknown> =
-    keys.length > MAX_COMPACT_KEYS ? copyRecordMeta(object, Object.fromEntries(Object.entries(object))) : { ...object }
+    isRecord || keys.length > MAX_COMPACT_KEYS
+      ? copyRecordMeta(object, Object.fromEntries(Object.entries(object)))
+      : { ...object }
   let nested: string[] | undefined
   for (const key of keys) {
     const template = toTemplate(fields[key], depth + 1, other)
@@ -167,5 +178,5 @@ function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectT
     nested ??= []
     nested.push(key)
   }
-  return new FieldsTemplate(fields, nested ?? NO_KEYS)
+  return isRecord && nested ? new RecordTemplate(fields, nested) : new FieldsTemplate(fields, nested ?? NO_KEYS)
 }
