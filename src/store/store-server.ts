@@ -5,8 +5,10 @@ import { noReply } from '../erlang/process/gen-server.ts'
 import type { Process } from '../erlang/process/process.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atomName } from '../erlang/term/atom.ts'
+import { KEEPS_UNDEFINED_ATOMS } from '../erlang/term/decode.ts'
 import { EncodedTerm } from '../erlang/term/encoder.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
+import { withUndefinedAtoms } from '../erlang/term/json-values.ts'
 import { entries, envelope, isList, isMapLike } from '../erlang/term/term.ts'
 import { typesOf, withTypes } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
@@ -99,7 +101,7 @@ export class StoreServer {
     this.#core = core
     // A link with `keys: 'strings'` would convert an object's keys, but not a `Map`'s.
     const maps = internalsOf(host).terms.keys === 'strings' ? 'map' : 'auto'
-    this.#replyTerms = withTypes({ ...UNCONVERTED, maps }, typesOf(terms))
+    this.#replyTerms = withTypes({ ...UNCONVERTED, maps, [KEEPS_UNDEFINED_ATOMS]: true }, typesOf(terms))
     this.#handlers = this.#guardedHandlers(this.#root)
 
     // Each watch adds a listener.
@@ -260,8 +262,9 @@ export class StoreServer {
    */
   #convert(request: string, args: readonly Term[]): Term[] {
     const { terms } = this.#core.options
-    return args.map((arg, i) => {
+    return args.map((given, i) => {
       const isValue = request === 'put' && i === 1
+      const arg = isValue ? withUndefinedAtoms(given) : given
       if (typeof arg !== 'object') return arg
       const bytes = encodeValue(arg, this.#replyTerms, false)
       if (!isValue) return decode(bytes, { ...terms, atoms: 'atoms' })

@@ -132,6 +132,21 @@ describeOtp(
       expect(await node.store().get('user')).toStrictEqual({ admin: undefined })
     })
 
+    it('stays an atom in values that were stored with the atom, and is still undefined for Node.js', async () => {
+      const store = node.store()
+      await store.put('js', { limit: atom('undefined'), unset: undefined })
+      const code = `
+        values = [:undefined, %{a: [:undefined, nil], b: {:undefined}, undefined: 1}, %{:undefined => :undefined, 1 => nil}]
+        read = for {value, key} <- Enum.zip(values, ~w(top nested keys)) do
+          {:ok, _} = Tsunagi.Store.put(js, key, value)
+          Tsunagi.Store.get(js, key) == {:ok, value}
+        end
+        {read, Tsunagi.Store.get(js, "js")}`
+      expect(await run(code)).toBe('{[true, true, true], {:ok, %{limit: :undefined, unset: nil}}}')
+      expect(await store.get('js')).toStrictEqual({ limit: undefined, unset: undefined })
+      expect(await store.get('nested')).toStrictEqual({ a: [undefined, null], b: tuple(undefined), undefined: 1 })
+    })
+
     it("stays an atom in a client's opaque values and in the defaults of structs", async () => {
       const specs = {
         queue: t.spec('queue', [], t.opaque('queue')),

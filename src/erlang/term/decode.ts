@@ -17,6 +17,9 @@ export interface ExternalDecodeOptions extends DecodeOptions {
 
 const KNOWN_OPTIONS = [...TERM_OPTIONS, 'limits']
 
+/** An internal option for a stored value that goes to a BEAM node, which must get `atom('undefined')` as that atom. */
+export const KEEPS_UNDEFINED_ATOMS: unique symbol = Symbol('keeps undefined atoms')
+
 const sharedDecoder = new Decoder()
 const EMPTY_BUFFER = Buffer.alloc(0)
 
@@ -48,6 +51,7 @@ export function decode(bytes: Uint8Array, options: ExternalDecodeOptions = {}): 
 
   try {
     decoder.types = typesOf(options)
+    decoder.keepsUndefinedAtoms = KEEPS_UNDEFINED_ATOMS in options
     const term = decoder.read()
     if (decoder.position !== decoder.end) throw decoder.fail('bytes are left over after the term')
     return fromIncomingTerm(checkRestored(term), options)

@@ -8,6 +8,7 @@ import type { Atom } from './atom.ts'
 import { BUFFER_LIMITS, DEFAULT_MESSAGE_LIMITS } from './encode-limits.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
 import { EncodeError, TOO_DEEP } from './errors.ts'
+import { VALUE_MARKS } from './js-values.ts'
 import { toOutgoingTerm } from './json-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
@@ -68,7 +69,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   encoder.markBytes = false
   encoder.forBeam = false
   encoder.anyKeys = false
-  encoder.isSnapshot = false
+  encoder.undefinedAtomMarks = 0
   cachedContext = context
   return bytes
 }
@@ -146,7 +147,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.forBeam = !forTsunagi
   encoder.nativeRecords = options.nativeRecords === true
   encoder.anyKeys = options.anyKeys === true
-  encoder.isSnapshot = options.isSnapshot === true
+  encoder.undefinedAtomMarks = options.isSnapshot ? VALUE_MARKS : 0
 
   const bytes = writeTerm(term, context)
   return new EncodedTerm(

@@ -35,6 +35,11 @@ export const WIRE_MARK_BYTES = 5
 export const VALUE_MARKS = 1
 /** The number of wire marks before a `Map` or a `Buffer`. With one, a map is a struct and a binary is a `Uint8Array`. */
 export const MAP_OR_BUFFER_MARKS = 2
+/**
+ * The number of wire marks before a stored `atom('undefined')`. JavaScript reads it as `undefined`, as every release does.
+ * The marks only tell that a BEAM node must get the atom, rather than `nil`.
+ */
+export const STORED_UNDEFINED_MARKS = 2
 /** The number of wire marks before an Ecto record; see `ecto-records.ts`. */
 export const ECTO_RECORD_MARKS = 3
 

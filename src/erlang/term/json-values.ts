@@ -175,7 +175,10 @@ function replaceDeep(value: unknown, replace: (part: object | undefined) => unkn
   if (isMap(value)) {
     const pairs = [...value]
     const result = replaceDeep(pairs, replace)
-    return result === pairs ? value : new Map(result as typeof pairs)
+    if (result === pairs) return value
+    const map = new Map(result as typeof pairs)
+    if (UnmarkedMaps.has(value)) UnmarkedMaps.add(map)
+    return map
   }
 
   if (value instanceof Set) {

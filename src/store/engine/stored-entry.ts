@@ -7,6 +7,7 @@ import { withErrorPath } from '../../erlang/term/encode.ts'
 import { STORED_VALUE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { EncodedTerm, Encoder } from '../../erlang/term/encoder.ts'
 import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
+import { STORED_UNDEFINED_MARKS } from '../../erlang/term/js-values.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 import { VERSION } from '../../erlang/term/tags.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
@@ -41,6 +42,7 @@ export function encodeValue(
   writer.limits = limits
   const encoder = new Encoder(writer)
   encoder.markBytes = true
+  encoder.undefinedAtomMarks = STORED_UNDEFINED_MARKS
   encoder.types = typesOf(terms)
   encoder.stringKeys = terms.keys === 'strings'
   writer.u8(VERSION)
