@@ -93,13 +93,15 @@ export function createDecode(onSuspect?: () => void): Decode {
 export class ValueEncoder implements Encoding {
   readonly decode = decode
   readonly canAskNode: boolean
+  readonly #rejectsRenaming: boolean
   readonly #steps: (string | number)[] = []
   /** The objects that contain the current value. */
   readonly #ancestors = new Set<unknown>()
   /** One item of each form, by received collection. */
   readonly #forms = new Map<readonly Term[], readonly Term[]>()
 
-  constructor({ canAskNode = false } = {}) {
+  constructor({ canAskNode = false, rejectsRenaming = false } = {}) {
+    this.#rejectsRenaming = canAskNode || rejectsRenaming
     this.canAskNode = canAskNode
   }
 
@@ -135,10 +137,10 @@ export class ValueEncoder implements Encoding {
 
   checkRenamed(name: string, key: string): void {
     // Calling a helper such as `params()` is how a program asks for the renaming.
-    if (!this.canAskNode) return
+    if (!this.#rejectsRenaming) return
     throw this.error(
       `no schema says whether the key ${name} is data or means ${key}. Pass a Map to keep the keys. ` +
-        'To rename them, wrap the object in params() for string keys, or in toElixir() for atom keys',
+        'To rename them at every depth, wrap the object in params() for string keys, or in toElixir() for atom keys',
     )
   }
 

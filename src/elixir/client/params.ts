@@ -51,7 +51,7 @@ export type Params<Schema, Casts = unknown> =
 type ConvertObject = (value: object, encoding: Encoding, original: Term) => Term
 
 /** Converts a value with strings for dates and keys. `convertObject` handles objects other than a `Map`. */
-function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => boolean): Type {
+export function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => boolean): Type {
   const type: Type = {
     ...term,
     encode(value, encoding, original) {
@@ -78,7 +78,7 @@ function verbatim(value: object, encoding: Encoding, original: Term): Map<Term, 
 }
 
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */
-function hasReceivedForm(value: unknown): boolean {
+export function hasReceivedForm(value: unknown): boolean {
   const received = findOrigin(value)?.term
   if (received === undefined) return moduleOf(value) !== undefined
   if (types.isDate(value) || (isArray(value) && isList(received))) return false
@@ -97,7 +97,8 @@ export const data: Type = {
 const dataList = list(data)
 const dataMap = record(union(string, atom), data)
 
-const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encoding, undefined), hasReceivedForm)
+/** Params without a schema, whose keys are renamed at every depth. */
+export const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encoding, undefined), hasReceivedForm)
 
 function snakeCased(value: object, encoding: Encoding, schema: Type | undefined): Term {
   const fields = schema?.fields?.() ?? {}
@@ -121,7 +122,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
 }
 
 /** The keys inside an embed or an association are field names. Inside any other field, they are data. */
-function forField(type: Type): Type {
+export function forField(type: Type): Type {
   return type.fields?.() === undefined ? json : forSchema(type)
 }
 

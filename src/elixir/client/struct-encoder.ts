@@ -93,9 +93,19 @@ export class StructEncoder {
     const missing = [...(outlines ?? [])].filter(([key]) => !given.has(key))
     const lost = missing.flatMap(([key, outline]) => (outline === 'redacted' ? [key] : []))
     if (lost.length > 0) throw this.#encoding.error(describeLostFields(this.#module, lost))
-    // The outline of any other redacted field says that it was nil, which may not be its default.
-    for (const [key, outline] of missing)
-      if (outline === 'n' && redactedFields.get(this.#module)?.has(key)) given.set(key, null)
+
+    // In an original, a field that is `undefined` keeps its value. A copy knows that value only if it was nil.
+    const shown = new Map(Object.keys(value).map((name) => [keyFor(name, names), name]))
+    for (const [key, outline] of missing) {
+      if (outline === 'n') {
+        if (shown.has(key) || redactedFields.get(this.#module)?.has(key)) given.set(key, null)
+      } else if (shown.has(key) && outline !== 'one' && outline !== 'many') {
+        throw this.#encoding.error(
+          `${shown.get(key)} is undefined in a copy of a %${moduleAlias(this.#module)}{}, so its value is lost. ` +
+            'Keep the value, write null for nil, or remove the property to get its default',
+        )
+      }
+    }
 
     const meta = copiedMeta(value, this.#module)
     const placeholders = outlines ? this.#placeholders(outlines, meta).filter(([key]) => !given.has(key)) : []

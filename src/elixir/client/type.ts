@@ -51,7 +51,7 @@ export interface Encoding {
   readonly decode: Decode
   /** Whether a client will check the structs against the running node before it sends them. */
   readonly canAskNode?: boolean
-  /** Called before a key of an object that has no schema is sent in another spelling. @throws EncodeError in a client's call */
+  /** Called before a key of an object that has no schema is sent in another spelling. @throws EncodeError in a client's call, and in `struct()` */
   checkRenamed(name: string, key: string): void
   /** Converts a nested value. `step` extends the path in error messages: an index, a property, or '' for neither. */
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term

@@ -3,11 +3,12 @@
 import { oneOf, rejectUnknownOptions, string } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import type { Precision } from './calendar.ts'
-import { toElixir } from './convert.ts'
+import { toElixir, ValueEncoder } from './convert.ts'
 import { needsDefaults } from './defaults.ts'
 import { moduleAtomText } from './names.ts'
 import { moduleOf } from './origin.ts'
 import { copiedMeta } from './record-meta.ts'
+import { structParams } from './struct-params.ts'
 import { knownStruct } from './structs.ts'
 import * as t from './t.ts'
 
@@ -19,10 +20,14 @@ export function keyword(options: object): Term {
   return toElixir(options, t.keyword())
 }
 
-/** Params with string keys at every level: `params({ bornOn })` is `%{"born_on" => …}`. Dates become ISO 8601 strings. */
+/**
+ * Params with string keys at every level: `params({ bornOn })` is `%{"born_on" => …}`. Dates become ISO 8601 strings. A
+ * `Map` keeps its keys, and so does a `:map` field of a struct.
+ *
+ * @throws EncodeError (`ERR_ENCODE`) for a camelCase key in a struct's field that may be either an embed or a `:map`
+ */
 export function params(values: object): Term {
-  // Without its origin, a struct is only its fields.
-  return toElixir(moduleOf(values) === undefined ? values : Object.fromEntries(Object.entries(values)), t.params())
+  return toElixir(values, moduleOf(values) === undefined ? t.params() : structParams)
 }
 
 /** A float: `float(1)` is `1.0`. */
@@ -70,6 +75,7 @@ export function uri(value: string | URL): Term {
  * include every field.
  *
  * @param meta `prefix` makes a client set the prefix of an Ecto struct, like `Ecto.put_meta/2`
+ * @throws EncodeError (`ERR_ENCODE`) for a camelCase key inside a field without a type, because it may be data
  */
 export function struct(
   module: string,
@@ -77,9 +83,11 @@ export function struct(
   meta: { readonly prefix?: string | null | undefined } = {},
 ): Term {
   rejectUnknownOptions(meta, ['prefix'])
-  if (meta.prefix === undefined) return toElixir(fields, t.struct(module))
+  // A received struct knows the form of its fields.
+  const encoder = new ValueEncoder({ rejectsRenaming: moduleOf(fields) === undefined })
+  if (meta.prefix === undefined) return encoder.encode('', fields, t.struct(module))
 
   const prefix = meta.prefix === null ? null : string(meta.prefix, 'prefix')
-  const term = toElixir(fields, knownStruct(module)) as Map<Term, Term>
+  const term = encoder.encode('', fields, knownStruct(module)) as Map<Term, Term>
   return needsDefaults(term, { meta: { ...copiedMeta(fields, moduleAtomText(module)), prefix } })
 }

@@ -313,6 +313,16 @@ describe('a copy of a struct', () => {
       expectSame(await sent(copyOf(fromElixir(scope({ current_user: term }))).currentUser), term)
   })
 
+  it('is rejected if undefined has replaced the value of a field, which would get its default', async () => {
+    const copy = copyOf(fromElixir(user({ id: 1, extra: false })))
+    await expect(sent({ ...copy, extra: undefined })).rejects.toThrow(/extra is undefined in a copy/)
+    const harmless = { ...copy, plan: undefined, posts: undefined, other: undefined }
+    expectSame(await sent(harmless), user({ id: 1, extra: false }))
+
+    const login = struct('Rule.Login', { name: 'ada', secret: null })
+    expectSame(await sent({ ...copyOf(fromElixir(login)), secret: undefined }), login)
+  })
+
   it('stays a struct without its id, unless it is wrapped in params()', async () => {
     const { id, ...attrs } = copyOf(fromElixir(user({ id: 1, status: atom('active') })))
     for (const type of [t.params(), t.term, userType])
