@@ -6,7 +6,7 @@ import { engine as checkEngine, duration, type Resolved, resolveOptions, string 
 import { queueMicrotask } from '../base/timers.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
-import { disconnectAtLeave } from './socket-io/leave.ts'
+import { disconnectAtLeave, recordDisconnect } from './socket-io/leave.ts'
 import {
   type AdapterMessage,
   ClusterAdapterWithHeartbeat,
@@ -145,6 +145,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Removes a socket that has disconnected, or that the middleware has rejected. */
   override delAll(id: string): void {
     this.#participant.recovery?.removed(id)
+    recordDisconnect(this.nsp.server)
     super.delAll(id)
   }
 

@@ -4,7 +4,6 @@ import { packMessage, unpackMessage } from '../../src/engines/embedded/pack-mess
 import type { Append, Hello, Refused, ReplicaMessage } from '../../src/engines/embedded/replication/log/messages.ts'
 import { FUNCTION_PREFIX } from '../../src/store/engine/function-keys.ts'
 import { encodeValue, ValueDecoder } from '../../src/store/engine/stored-entry.ts'
-import { Version } from '../../src/store/engine/version.ts'
 import { definitionTerm, hashSource } from '../../src/store/functions/definition.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
@@ -44,13 +43,19 @@ class StorePeer {
     const greeting = '{tsunagi_mesh, 1, hello, false, false, [], {2, <<"2.0.0">>, <<>>}}'
     await this.#erl.eval(`{tsunagi_mesh, '${to}'} ! ${greeting}, ok`)
     const hello = await this.next<Hello>('hello')
-    const own = { ...hello, client: `${this.#erl.name}#1`, openedAt: Date.now(), hasData: false, isLeader: false }
+    const own = { ...hello, client: `${this.#erl.name}#1`, ids: ['beam'], isEligible: false, isLeader: false }
     await this.send(to, packMessage({ ...own, wantsReply: false }))
     // The loader takes requests from followers that have replied to it.
-    await this.send(to, packMessage({ kind: 'join', joinId: 1, lastApplied: new Version(0, '', 0), vector: [] }))
     const { term, previous, entries, sentAt } = await this.next<Append>('append')
     const received = previous.sequence + entries.length
-    const reply = { matchIndex: received, hint: received, currentTerm: term, sentAt, recovered: true, incarnation: 0 }
+    const reply = {
+      matchIndex: received,
+      hint: received,
+      currentTerm: term,
+      sentAt,
+      isStoring: true,
+      isResponsive: true,
+    }
     await this.send(to, packMessage({ kind: 'appended', term, ...reply }))
   }
 

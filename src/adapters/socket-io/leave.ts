@@ -1,9 +1,18 @@
 import type { Server } from 'socket.io'
+import { systemClock } from '../../base/clock.ts'
 import { shutdownOf } from '../../base/node-argument.ts'
 import type { TsunagiNode } from '../../index.ts'
 
 /** How long `disconnect` handlers get while the node still works as usual. Nothing tells when they have finished. */
 const DISCONNECT_HANDLERS_MS = 1000
+
+/** When the time for each server's latest `disconnect` handler is up. */
+const handlersEnd = new WeakMap<Server, number>()
+
+/** Must be called when a socket disconnects. */
+export function recordDisconnect(server: Server): void {
+  handlersEnd.set(server, systemClock.now() + DISCONNECT_HANDLERS_MS)
+}
 
 /**
  * Makes `node.leave()` disconnect a server's clients, until the returned function is called. They reconnect to other
@@ -22,10 +31,13 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     engine.use((_request: unknown, _response: unknown, next: (error?: Error) => void) =>
       next(isCurrent() ? refusal : undefined),
     )
-    if (engine.clientsCount === 0) return
-    // Unlike `server.close()`, this lets the requests in flight still broadcast.
-    engine.close()
-    await new Promise<void>((resolve) => node.clock.after(DISCONNECT_HANDLERS_MS, resolve, { keepAlive: true }))
+    if (engine.clientsCount > 0) {
+      // Unlike `server.close()`, this lets the requests in flight still broadcast.
+      engine.close()
+      recordDisconnect(server)
+    }
+    const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
+    if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
   }
   return shutdownOf(node).during('intake', disconnect, { kind: 'request' })
 }

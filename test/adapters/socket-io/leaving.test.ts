@@ -89,6 +89,19 @@ describe('a Socket.IO server whose node leaves', () => {
     expect(await staying.node.store().get('offline', { consistent: true })).toBe(true)
   })
 
+  it('waits for the `disconnect` handler of a client that has just gone', async () => {
+    await using cluster = await Cluster.create()
+    const { io, node, open } = await serve(await cluster.start('old'), {})
+    await node.store().ready(WAIT)
+    const stored = deferred<unknown>()
+    const markOffline = () => pause(500).then(() => node.store().put('offline', true))
+    io.on('connection', (socket) => socket.on('disconnect', () => markOffline().then(stored.resolve, stored.reject)))
+    ;(await open()).close()
+    await vi.waitUntil(() => io.engine.clientsCount === 0, WAIT)
+
+    await expect(Promise.all([node.leave(), stored.promise])).resolves.toHaveLength(2)
+  })
+
   it('logs an event that comes too late without a stack trace', async () => {
     await using cluster = await Cluster.create()
     const { io, node } = await serve(await cluster.start('old'), {})
