@@ -1925,19 +1925,22 @@ var copiedFields = new WeakMap();
 function noteField(key, value, outline) {
 	if (typeof value === "object" && value !== null && outline && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
 }
+function noteFields(record) {
+	const outline = recordOutline(record);
+	if (outline !== void 0) for (const [key, value] of record instanceof Map ? record : Object.entries(record)) noteField(key, value, outline);
+	return record;
+}
 function restoreRecord(map) {
-	const keys = map instanceof Map ? [...map.keys()] : Object.keys(map);
-	const label = keys.find((key) => keyName(key).startsWith(LABEL_START));
+	const label = (map instanceof Map ? [...map.keys()] : Object.keys(map)).find((key) => keyName(key).startsWith(LABEL_START));
 	const meta = parseLabel(keyName(label));
 	if (meta === void 0) return map;
 	noteRecord(meta);
 	const get = (key) => map instanceof Map ? map.get(key) : Reflect.get(map, key);
 	const outline = text(get(label));
-	for (const key of keys) if (key !== label) noteField(key, get(key), outline);
 	const { [keyName(label)]: _outline, ...fields } = map;
 	const record = map instanceof Map ? new Map([...map].filter(([key]) => key !== label)) : fields;
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
-	return setRecordMeta(record, meta, outline);
+	return noteFields(setRecordMeta(record, meta, outline));
 }
 // src/erlang/term/identifiers.ts
 var Identifier = class {
@@ -2095,6 +2098,7 @@ var Decoder = class {
 	refCount = 0;
 	zeroCopy = false;
 	types;
+	keepsUndefinedAtoms = false;
 	#binaries = "auto";
 	#maps = "auto";
 	#exactFloats = false;
@@ -2303,6 +2307,7 @@ var Decoder = class {
 		if (!isAtomTag(kind)) return this.#tail([], depth);
 		const found = this.atom();
 		if (found.value === null) return void 0;
+		if (hasSecondMark && found.value === void 0 && !this.keepsUndefinedAtoms) return void 0;
 		return nonFiniteNumber(found) ?? found.value ?? found;
 	}
 	#markedBinary(length, isBuffer) {
@@ -2777,7 +2782,10 @@ function replaceDeep(value, replace) {
 	if (isMap(value)) {
 		const pairs = [...value];
 		const result = replaceDeep(pairs, replace);
-		return result === pairs ? value : new Map(result);
+		if (result === pairs) return value;
+		const map = new Map(result);
+		if (UnmarkedMaps.has(value)) UnmarkedMaps.add(map);
+		return map;
 	}
 	if (value instanceof Set) {
 		const members = [...value];
@@ -2797,6 +2805,7 @@ function replaceDeep(value, replace) {
 }
 // src/erlang/term/decode.ts
 var KNOWN_OPTIONS$1 = [...TERM_OPTIONS, "limits"];
+var KEEPS_UNDEFINED_ATOMS = Symbol("keeps undefined atoms");
 var sharedDecoder = new Decoder();
 var EMPTY_BUFFER = Buffer.alloc(0);
 function decode(bytes, options = {}) {
@@ -2812,6 +2821,7 @@ function decode(bytes, options = {}) {
 	} else decoder.reset(input, 1, input.length);
 	try {
 		decoder.types = typesOf(options);
+		decoder.keepsUndefinedAtoms = KEEPS_UNDEFINED_ATOMS in options;
 		const term = decoder.read();
 		if (decoder.position !== decoder.end) throw decoder.fail("bytes are left over after the term");
 		return fromIncomingTerm(checkRestored(term), options);
@@ -3067,7 +3077,7 @@ var Encoder = class {
 	markBytes = false;
 	marks = "all";
 	forBeam = false;
-	isSnapshot = false;
+	undefinedAtomMarks = 0;
 	nativeRecords = false;
 	anyKeys = false;
 	types;
@@ -3099,7 +3109,7 @@ var Encoder = class {
 		switch (Object.getPrototypeOf(value)) {
 			case Object.prototype: return this.#plain(value, depth);
 			case AtomClass.prototype:
-				if (value === UNDEFINED && this.isSnapshot) this.#mark();
+				if (value === UNDEFINED && this.undefinedAtomMarks > 0) this.#mark(this.undefinedAtomMarks);
 				return this.atom(value);
 			case Tuple.prototype: return this.#tuple(value, depth, true);
 			case Array.prototype: return this.#list(value, depth);
@@ -3474,7 +3484,7 @@ var Encoder = class {
 			const from = out.position - out.start;
 			const marksWritten = this.#marksWritten;
 			const nilsWritten = this.#nilsWritten;
-			if (key === void 0) this.atom(UNDEFINED);
+			if (key === void 0 || key === UNDEFINED) this.atom(UNDEFINED);
 			else this.#term(key, depth + 1);
 			hasNilInKey ||= this.#nilsWritten !== nilsWritten;
 			needsComparison ||= this.#marksWritten !== marksWritten;
@@ -3817,7 +3827,7 @@ function writeTerm(term, context) {
 	encoder.markBytes = false;
 	encoder.forBeam = false;
 	encoder.anyKeys = false;
-	encoder.isSnapshot = false;
+	encoder.undefinedAtomMarks = 0;
 	cachedContext = context;
 	return bytes;
 }
