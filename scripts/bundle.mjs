@@ -17,8 +17,8 @@ const entries = Object.values(manifest.exports)
   .filter((it) => typeof it === 'object')
   .map((it) => /^\.\/dist\/(.*)\.js$/.exec(it.default.default)[1])
 
-/** The CLI. */
-const programs = ['cli/main']
+/** The CLI, and the files that Next.js loads by their paths. */
+const programs = ['cli/main', 'adapters/next/incremental-handler', 'adapters/next/use-cache-handler']
 
 /** Worker thread scripts, each bundled into one file, keyed by their names in `src/base/thread-programs.ts`. */
 const threads = { epmd: 'erlang/epmd/worker', functions: 'store/functions/worker' }
@@ -161,7 +161,7 @@ async function bundle(names, output, plugins = []) {
       rolldownOptions: {
         input: Object.fromEntries(Object.entries(names).map(([file, name]) => [file, `${top}src/${name}.ts`])),
         // Vite would replace an optional package that is not installed with a stub that throws.
-        external: Object.keys(manifest.peerDependencies),
+        external: [...Object.keys(manifest.peerDependencies), 'next/cache'],
         treeshake: false,
         checks: { bundlerTimings: false },
         // An entry point exports only its public names, not internals that other chunks import from it.

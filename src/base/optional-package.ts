@@ -32,6 +32,7 @@ export const OPTIONAL_PACKAGES: Readonly<Record<string, SupportedVersions>> = {
   'graphql-subscriptions': { oldest: '1.2.0', newest: 3, uses: 'PubSubEngine' },
   ioredis: { oldest: '5.3.0', newest: 6 },
   keyv: { oldest: '4.2.0', newest: 6 },
+  next: { oldest: '16.5.3', newest: 16 },
   'node-cron': { oldest: '4.4.1', newest: 4 },
   postgres: { oldest: '4.2.0', newest: 4 },
   'rate-limiter-flexible': { oldest: '2.0.0', newest: 11, uses: 'RateLimiterRedis' },

@@ -1,15 +1,16 @@
-// Tests the cache handlers of `examples/nextjs` in production servers. Every cached value has a random stamp, so two
+// Tests `tsunagi/next` in production servers. Every cached value has a random stamp, so two
 // responses are equal only if they come from the same render.
 import { randomUUID } from 'node:crypto'
 import { EventEmitter, once } from 'node:events'
-import { rmSync } from 'node:fs'
+import { cpSync, rmSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { type Example, newCluster, POLL, type Server } from './example.ts'
+import { type Example, newCluster, POLL, type Server, serve } from './example.ts'
 
 const MAX_BYTES = 2 * 1024 * 1024
+const STANDALONE = "output: 'standalone', generateBuildId: () => 'constant',"
 const LONG_ID = `${'x'.repeat(5000)}%00`
 
 /** Routes for both of Next.js's caching models. */
@@ -21,13 +22,19 @@ const COMMON_ROUTES = {
       return new Response(await (await fetch(process.env.ORIGIN + '/' + encodeURIComponent(id), options)).text())
     }`,
   'app/api/revalidate/route.js': `
-    import { revalidatePath, revalidateTag } from 'next/cache'
+    import * as next from 'next/cache'
+    import * as tsunagi from 'tsunagi/next'
     export async function POST(request) {
-      const { tag, path } = await request.json()
-      if (tag) revalidateTag(tag, 'max')
-      else revalidatePath(path)
+      const { tag, path, profile = 'max', isAwaited } = await request.json()
+      const { revalidatePath, revalidateTag } = isAwaited ? tsunagi : next
+      await (tag ? revalidateTag(tag, profile) : revalidatePath(path))
       return new Response()
     }`,
+  'app/release/page.js': `export default () => <p>{'stamp:' + process.env.NEXT_PHASE}</p>`,
+  'app/release.txt/route.js': `export const GET = () => new Response('stamp:' + process.env.NEXT_PHASE)`,
+  'pages/release-page.js': `
+    export const getStaticProps = () => ({ props: { stamp: 'stamp:' + process.env.NEXT_PHASE } })
+    export default ({ stamp }) => <p>{stamp}</p>`,
   'app/api/status/route.js': `
     export async function POST() {
       const node = await globalThis.tsunagi
@@ -43,7 +50,7 @@ const page = (directive: string, stamp: string): string => `
   async function load(id) {
     ${directive}
     const stamp = ${stamp}
-    if (id === 'slow') await fetch(process.env.ORIGIN + '/slow')
+    if (id === 'slow' || id === 'fragile') await fetch(process.env.ORIGIN + '/' + id)
     return stamp
   }
   export default async function Page({ params }) {
@@ -64,6 +71,7 @@ const MODELS = {
       export const GET = async (request) => new Response(await load(request.nextUrl.searchParams.get('id')))`,
   },
   'the previous caching model': {
+    'app/release.txt/route.js': `export const dynamic = 'force-static'\n${COMMON_ROUTES['app/release.txt/route.js']}`,
     'app/item/[id]/page.js': page(
       `await unstable_cache(async () => 1, [], { tags: ['item'] })()`,
       `'stamp:old:' + crypto.randomUUID()`,
@@ -113,11 +121,13 @@ const post = (server: Server, route: string, body = {}): Promise<Response> =>
 const statusOf = async (server: Server) =>
   (await (await post(server, 'status')).json()) as { isLoader: boolean; size: number; evicted: number }
 
-/** The API behind `fetch`. It holds requests for `/slow` until `release` is called. */
+/** The API behind `fetch`. It holds requests for `/slow` until `release` is called, and can be made to fail. */
 async function startOrigin() {
   const slow = new EventEmitter()
   const [arrived, released] = [once(slow, 'arrived'), once(slow, 'released')]
+  const state = { isDown: false }
   const server = createServer(async ({ url }, response) => {
+    if (state.isDown) return void response.destroy()
     if (url === '/slow') {
       slow.emit('arrived')
       await released
@@ -127,7 +137,7 @@ async function startOrigin() {
   await once(server.listen(0, '127.0.0.1'), 'listening')
   onTestFinished(() => void server.close().closeAllConnections())
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`
-  return { url, arrived, release: () => slow.emit('released') }
+  return { url, state, arrived, release: () => slow.emit('released') }
 }
 
 export function describeNextCache(installed: () => Example, timeout: number): void {
@@ -137,9 +147,9 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
     beforeAll(async () => {
       for (const [index, model] of (Object.keys(MODELS) as Model[]).entries()) {
         const example = await installed().copy(`cache-${index}`, { ...COMMON_ROUTES, ...MODELS[model] })
-        example.edit('lib/cache.ts', (text) => text.replace('128 * 1024 * 1024', String(MAX_BYTES)))
+        example.edit('instrumentation.ts', (text) => text.replace('openCache(node', `$&, { maxBytes: ${MAX_BYTES} }`))
         if (model !== 'Cache Components') {
-          example.edit('next.config.ts', (text) => text.replace(/(cacheComponents|partialPrefetching): true,/g, ''))
+          example.edit('next.config.ts', (text) => text.replace(/cacheComponents.*\n.*/, STANDALONE))
           rmSync(join(example.folder, 'app/menu'), { recursive: true })
         }
         await example.build()
@@ -175,6 +185,65 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
       await sharedStamp(servers, '/item/tea', tea)
       expect(await sharedStamp(servers, '/item/built')).toBe(built)
       expect(servers.flatMap(logOf).filter((line) => /error|⨯/i.test(line))).toEqual([])
+    })
+
+    it.each(Object.keys(MODELS) as Model[])('serves what the build has prerendered, with %s', async (model) => {
+      const { servers } = await startPair(model)
+      for (const path of ['/release', '/release.txt', '/release-page']) {
+        expect(await sharedStamp(servers, path), path).toBe('stamp:phase-production-build')
+      }
+      await post(servers[0], 'revalidate', { path: '/release', isAwaited: true })
+      expect(await stampOf(servers[1], '/release')).toBe('stamp:undefined')
+    })
+
+    it.each(Object.keys(MODELS) as Model[])(
+      'serves stale values while their source is down, with %s',
+      async (model) => {
+        const { servers, origin } = await startPair(model)
+        for (const [path, tag] of [
+          ['/item/fragile', 'item'],
+          ['/api/fetch', 'fetch'],
+        ] as const) {
+          // Next.js also remembers each process's own revalidations, which must not hide a later entry.
+          const first = await sharedStamp(servers, path)
+          await post(servers[1], 'revalidate', { path })
+          const stamp = await sharedStamp(servers, path, first)
+
+          origin.state.isDown = true
+          await post(servers[0], 'revalidate', { tag, isAwaited: true })
+          for (const server of [servers[1], servers[0]]) expect(await stampOf(server, path)).toBe(stamp)
+          origin.state.isDown = false
+          await sharedStamp(servers, path, stamp)
+        }
+      },
+    )
+
+    it('serves nothing outdated on any process after an awaited revalidation', async () => {
+      const { servers } = await startPair('Cache Components')
+      for (const { path, tag } of CASES.filter(({ model }) => model === 'Cache Components')) {
+        for (let round = 0; round < 20; round++) {
+          const outdated = await stampOf(servers[1], path)
+          const target = round % 2 === 0 ? { path } : { tag, profile: { expire: 0 } }
+          expect((await post(servers[0], 'revalidate', { ...target, isAwaited: true })).status).toBe(200)
+          expect(await stampOf(servers[1], path), path).not.toBe(outdated)
+        }
+      }
+    })
+
+    it('shares the cache with a standalone server', async () => {
+      const example = builds['the previous caching model']
+      const env = await newCluster()
+      const first = await example.start(env, '-H $HOST')
+      // Outside the project, the server finds only the files that the build has traced.
+      const folder = `${example.folder}-standalone`
+      cpSync(join(example.folder, '.next/standalone'), folder, { recursive: true, verbatimSymlinks: true })
+      await using second = await serve('HOSTNAME=$HOST NEXT_MANUAL_SIG_HANDLE=true node server.js', folder, env)
+      await second.ready()
+
+      expect(await stampOf(second, '/release')).toBe('stamp:phase-production-build')
+      const stamp = await sharedStamp([first, second], '/item/tea')
+      await post(second, 'revalidate', { path: '/item/tea', isAwaited: true })
+      expect(await stampOf(first, '/item/tea')).not.toBe(stamp)
     })
 
     it('discards a page that was being rendered during its revalidation', async () => {
@@ -229,7 +298,7 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
       try {
         const rendered = await Promise.all(paths.map((path) => stampOf(follower, path)))
         expect(rendered.filter((stamp) => cached.includes(stamp))).toEqual([])
-        await follower.process.waitForOutput(/Bypassing the cache/)
+        await follower.process.waitForOutput(/renders without the shared cache/)
         revalidating = post(follower, 'revalidate', { tag: 'item' })
       } finally {
         loader.process.kill('SIGCONT')

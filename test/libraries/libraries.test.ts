@@ -26,6 +26,7 @@ const adapters = {
   graphql: 'graphql-subscriptions',
   keyv: 'keyv',
   nestjs: '@nestjs/microservices',
+  next: 'next',
   'node-cron': 'node-cron',
   'rate-limit': 'express-rate-limit',
   'rate-limiter-flexible': 'rate-limiter-flexible',

@@ -1,6 +1,7 @@
 import { OPTIONAL_PACKAGES } from '../../src/base/optional-package.ts'
 
-const supported = Object.entries(OPTIONAL_PACKAGES)
+// `test/frameworks` installs and builds Next.js.
+const supported = Object.entries(OPTIONAL_PACKAGES).filter(([name]) => name !== 'next')
 const nest = ['common', 'core', 'platform-express', 'platform-socket.io', 'websockets']
 
 /** The oldest supported version of every optional package, and of the packages that the programs use with them. */

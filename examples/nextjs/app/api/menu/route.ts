@@ -1,6 +1,6 @@
-import { revalidateTag } from 'next/cache'
+import { revalidateTag } from 'tsunagi/next'
 
-export function POST() {
-  revalidateTag('menu', { expire: 0 })
+export async function POST() {
+  await revalidateTag('menu', { expire: 0 })
   return new Response(null, { status: 204 })
 }

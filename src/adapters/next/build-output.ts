@@ -1,0 +1,99 @@
+// Reads what `next build` has written. The layout is the one that Next.js's `FileSystemCache` reads:
+//
+//   server/app/PATH.html, .rsc, .meta, .segments/SEGMENT.segment.rsc   a page of the App Router
+//   server/app/PATH.body, .meta                                        a route handler's response
+//   server/pages/PATH.html, .json, .meta                               a page of the Pages Router
+//
+// A route's cache key is `/route-cache/KIND/HASH/$PATH`, and its `.meta` file repeats that key.
+import { createHash } from 'node:crypto'
+import { readFileSync, statSync } from 'node:fs'
+import { readFile, stat } from 'node:fs/promises'
+import { join, sep } from 'node:path'
+import type { Durations, RouteRequest } from './cache.ts'
+import type { IncrementalEntry } from './incremental-handler.ts'
+import { MemoryCache } from './memory-cache.ts'
+
+interface Meta {
+  readonly status?: number
+  readonly headers?: Record<string, unknown>
+  readonly postponed?: string | null
+  readonly segmentPaths?: readonly string[]
+  readonly routeCache?: { readonly key: string; readonly isFallback: boolean }
+}
+
+/** The build that this process serves. */
+export class BuildOutput {
+  /** The same in every copy of the build. `BUILD_ID` alone is not enough, because some applications make it constant. */
+  readonly id: string
+  /** When the build began to prerender, by the clock of the machine that built it. */
+  readonly builtAt: number
+  /** The application's `cacheLife` profiles. */
+  readonly profiles: Readonly<Record<string, Durations>>
+  readonly #serverDistDir: string
+  readonly #routes = new MemoryCache<IncrementalEntry>()
+
+  constructor(serverDistDir: string) {
+    const manifestFile = join(serverDistDir, '../required-server-files.json')
+    const manifest = readFileSync(manifestFile, 'utf8')
+    this.id = createHash('sha256')
+      .update(manifest)
+      .update(readFileSync(join(serverDistDir, '../BUILD_ID')))
+      .digest('base64url')
+    this.builtAt = statSync(manifestFile).mtimeMs
+    this.profiles = JSON.parse(manifest).config.cacheLife ?? {}
+    this.#serverDistDir = serverDistDir
+  }
+
+  /** Returns a route as the build has prerendered it, if it has. */
+  async read(key: string, route: RouteRequest): Promise<IncrementalEntry | undefined> {
+    const id = `${Boolean(route.isFallback)}:${key}`
+    const known = this.#routes.get(id)
+    if (known !== undefined) return known
+
+    // The key comes from a URL, so it need not even be a valid file name.
+    const entry = await this.#load(key, route).catch(() => undefined)
+    if (entry !== undefined) this.#routes.set(id, entry)
+    return entry
+  }
+
+  async #load(key: string, route: RouteRequest): Promise<IncrementalEntry | undefined> {
+    const folder = join(this.#serverDistDir, route.kind === 'PAGES' ? 'pages' : 'app')
+    const path = join(folder, key.slice(key.indexOf('/$/') + 2))
+    if (!path.startsWith(folder + sep)) return undefined
+
+    const meta: Meta = JSON.parse(await readFile(`${path}.meta`, 'utf8'))
+    const { kind, isFallback = false } = route
+    // Next.js also asks for a partially prerendered fallback shell as if it were a page.
+    const isPartial = Boolean(route.isRoutePPREnabled) && typeof meta.postponed === 'string'
+    if (meta.routeCache?.key !== key || (meta.routeCache.isFallback !== isFallback && !isPartial)) return undefined
+
+    const file = kind === 'APP_ROUTE' ? `${path}.body` : `${path}.html`
+    const [body, { mtimeMs }] = await Promise.all([readFile(file), stat(file)])
+    const entry = (fields: object): IncrementalEntry => ({
+      value: { kind, status: meta.status, ...(meta.headers && { headers: meta.headers }), ...fields },
+      lastModified: Math.floor(mtimeMs),
+    })
+    if (kind === 'APP_ROUTE') return entry({ body })
+
+    const html = body.toString()
+    if (kind === 'PAGES') {
+      return entry({ html, pageData: isFallback ? {} : JSON.parse(await readFile(`${path}.json`, 'utf8')) })
+    }
+    return entry({
+      html,
+      postponed: meta.postponed,
+      rscData: isFallback || isPartial ? undefined : await readFile(`${path}.rsc`),
+      segmentData: meta.segmentPaths && (await readSegments(path, meta.segmentPaths)),
+    })
+  }
+}
+
+/** A segment without a file is not prefetched. */
+async function readSegments(path: string, segments: readonly string[]): Promise<Map<string, Buffer>> {
+  const read = async (segment: string): Promise<[string, Buffer]> => [
+    segment,
+    await readFile(`${path}.segments${segment}.segment.rsc`),
+  ]
+  const results = await Promise.allSettled(segments.map(read))
+  return new Map(results.flatMap((result) => (result.status === 'fulfilled' ? [result.value] : [])))
+}
