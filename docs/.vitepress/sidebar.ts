@@ -61,6 +61,7 @@ export const sidebar: Section[] = [
       { text: 'What works from Elixir', link: '/beam/what-works' },
       { text: 'Calling Elixir', link: '/beam/calling-elixir' },
       { text: 'Erlang RPC', link: '/beam/erpc' },
+      { text: 'Use a store from Elixir', link: '/beam/store' },
       { text: 'JavaScript for Elixir', link: '/beam/javascript-for-elixir' },
       { text: 'Gleam', link: '/beam/gleam' },
       { text: 'Migrating from BEAM libraries', link: '/beam/from-beam-libraries' },

@@ -33,6 +33,7 @@ const ERROR = atom('error')
 const WATCH = atom('watch')
 const UNWATCH = atom('unwatch')
 const NAMESPACE = atom('namespace')
+const CONSISTENT = atom('consistent')
 const BACKUP = atom('backup')
 const BAD_REQUEST = tuple(ERROR, tuple(atom('ERR_INVALID_OPTION'), 'unknown request: see docs/store.md'))
 
@@ -71,12 +72,13 @@ interface KeySpace {
  * | `{watch, Key}`, `{watch, {prefix, Prefix}}`, `watch` | `{ok, Watch}`, where `Watch` is a pid. It sends `{tsunagi_store, Watch, Event}` to the caller. The event is `{put, Key, Value, Version}` for each existing value, then `synced`, and then `{put, …}` or `{delete, Key, Version}` for each change |
  * | `{unwatch, Watch}` | `ok` |
  * | `{namespace, [Name], Request}` | the reply to `Request` within these nested namespaces |
+ * | `{consistent, Request}` | the reply to `Request`, once this node has every write that was acknowledged before it |
  *
  * A failed request gets `{error, {Code, Message}}`. The code is an atom such as `'ERR_NO_LOADER'`, or
  * `'ERR_RPC_EXCEPTION'` if a distributed function threw.
  *
- * Watches and namespaces are available only through the GenServer. A watch exits when its caller exits or the store
- * closes, and callers can monitor it.
+ * Watches, namespaces and consistent reads are available only through the GenServer. A watch exits when its caller
+ * exits or the store closes, and callers can monitor it.
  */
 export class StoreServer {
   readonly #root: KeySpace
@@ -118,6 +120,10 @@ export class StoreServer {
     }
   }
 
+  get pid(): Pid {
+    return this.#service.pid
+  }
+
   close(): void {
     this.#closing.abort()
     void this.#exposure[Symbol.asyncDispose]()
@@ -128,6 +134,7 @@ export class StoreServer {
     const [name, ...args] = isTuple(request) ? request : [request]
     const isRoot = space === this.#root
     if (name === NAMESPACE && args.length === 2 && isRoot) return this.#handleInNamespace(args[0], args[1], from)
+    if (name === CONSISTENT && args.length === 1 && isRoot) return this.#handleConsistently(args[0], from)
     if (name === WATCH && args.length <= 1) return this.#watch(space, args[0], from)
     if (name === UNWATCH && args.length === 1) return this.#unwatch(args[0])
     if (name === BACKUP && args.length === 0 && isRoot) return this.#backup(from)
@@ -139,6 +146,15 @@ export class StoreServer {
     const answer = known.call(...args)
     if (!(answer instanceof Promise)) return answer
     void answer.then((answer) => this.#reply(from, answer))
+    return noReply
+  }
+
+  #handleConsistently(request: Term, from: From): typeof noReply {
+    void this.#core
+      .catchUp()
+      .then(() => this.#handleCall(request, from))
+      .catch(errorReply)
+      .then((answer) => answer !== noReply && this.#reply(from, answer))
     return noReply
   }
 

@@ -3,7 +3,7 @@ import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSyn
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
-import { compileElixir, packageFile } from '../interop/support/elixir-package.ts'
+import { CLUSTER_FILES, compileElixir } from '../interop/support/elixir-package.ts'
 import { loadPhoenix, startPubSub } from '../interop/support/phoenix.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { describeOtp } from '../support/releases.ts'
@@ -67,7 +67,7 @@ describeOtp(
         )
 
         // The Elixir package's client for any instance.
-        await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+        await compileElixir(elixir, ...CLUSTER_FILES)
         await elixir.eval(
           '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
         )

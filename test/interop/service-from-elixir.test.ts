@@ -9,7 +9,7 @@ import { Actor } from '../../src/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'
-import { compileElixir, packageFile } from './support/elixir-package.ts'
+import { CLUSTER_FILES, compileElixir } from './support/elixir-package.ts'
 
 describeOtp(
   'Tsunagi.RPC',
@@ -20,7 +20,7 @@ describeOtp(
 
     beforeAll(async () => {
       elixir = await scene.elixir()
-      await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+      await compileElixir(elixir, ...CLUSTER_FILES)
       const notStarted = 'try do Tsunagi.RPC.call(:pricing, :quote) rescue error -> error.message end'
       expect(await elixir.eval(notStarted)).toContain('add it to your supervision tree')
       await elixir.eval(
@@ -62,7 +62,7 @@ describeOtp(
       // Unlike a Tsunagi node, a hidden BEAM node never polls.
       await using hidden = await scene.elixir({ hidden: true })
       await using booting = await scene.elixir()
-      await compileElixir(booting, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
+      await compileElixir(booting, ...CLUSTER_FILES)
       await hidden.eval(`
         defmodule :pricing, do: def(name, do: node())
         {:ok, _} = :pg.start(:tsunagi)

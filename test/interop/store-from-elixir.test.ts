@@ -5,7 +5,7 @@ import type { Store } from '../../src/store/store.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
-import { compileElixir, packageFile } from './support/elixir-package.ts'
+import { startPackage } from './support/elixir-package.ts'
 
 describeOtp(
   'Tsunagi.Store',
@@ -17,7 +17,7 @@ describeOtp(
 
     beforeAll(async () => {
       ;[elixir, node] = await scene.connected('elixir')
-      await compileElixir(elixir, packageFile('store.ex'))
+      await startPackage(elixir)
       store = node.store({ functions: { from: [] } })
       await store.put('hello', 'world')
     })
@@ -64,7 +64,7 @@ describeOtp(
       await store.define('slow', () => new Promise((resolve) => setTimeout(resolve, 500, 1)))
       await check(`
         {:ok, 5} = Store.call(store, :sum, [1, 4])
-        :timeout = try do Store.call(store, :slow, [], timeout: 1) catch :exit, {reason, _} -> reason end`)
+        {:error, {:ERR_TIMEOUT, _}} = Store.call(store, :slow, [], timeout: 1)`)
     })
 
     it('reaches a named store and nested namespaces', async () => {
@@ -91,6 +91,31 @@ describeOtp(
         receive do {:DOWN, ^ref, _, _, _} -> :ok end`)
     })
 
+    it('says that a watch has ended with its store, and ends a watch with its owner', async () => {
+      const closing = node.store({ name: 'closing' })
+      await check(`
+        {:ok, orphan} = Task.await(Task.async(fn -> Store.watch(store, "k") end))
+        ref = Process.monitor(orphan)
+        receive do {:DOWN, ^ref, _, _, _} -> :ok end
+        {:ok, watch} = Store.watch({:closing, store}, "k")
+        receive do {:tsunagi_store, ^watch, :synced} -> :ok end`)
+      await closing.close()
+      await check('receive do {:tsunagi_store, _, {:ended, {:ERR_CLOSED, _}}} -> :ok end')
+    })
+
+    it('keeps the stores of two clusters apart, and names them if the cluster is unknown', async () => {
+      for (const cluster of ['shop', 'blog']) {
+        const member = await scene.node({ cluster, connectTo: elixir.name })
+        await member.store().namespace('site').put('owner', cluster)
+      }
+      await check(`
+        for cluster <- ["shop", "blog"], _ <- 1..10 do
+          {:ok, ^cluster} = Store.get(Store.namespace(cluster <> "/test", "site"), "owner")
+        end
+        {:error, {:ERR_NOT_FOUND, message}} = Store.put("shop", "k", 1, timeout: 1)
+        true = message =~ "shop/test"`)
+    })
+
     it('reports mistakes', async () => {
       await check(`
         raised = fn fun -> try do fun.() rescue error -> Exception.message(error) end end
@@ -98,7 +123,10 @@ describeOtp(
         true = raised.(fn -> Store.get(store, "k", timout: 5) end) =~ "timout"
         true = raised.(fn -> Store.get("app@host", "k") end) =~ "expected a node name"
         true = raised.(fn -> Store.has?(store, 1.5) end) =~ "ERR_"
-        :noproc = try do Store.get({:nothing, store}, "k") catch :exit, {reason, _} -> reason end`)
+        true = raised.(fn -> Store.get(:shop, "k") end) =~ "cluster name as a string"
+        {:error, {:ERR_INVALID_OPTION, _}} = Store.watch(store, 1.5)
+        {:error, {:ERR_NOT_FOUND, _}} = Store.get({:nothing, store}, "k")
+        {:error, {:ERR_NOCONNECTION, _}} = Store.get(:"nobody@127.0.0.1", "k")`)
     })
   },
   { elixir: true },

@@ -6,7 +6,7 @@ import { Actor, atom, type Term, tuple } from '../../src/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
-import { compileElixir, packageFile } from './support/elixir-package.ts'
+import { CLUSTER_FILES, compileElixir } from './support/elixir-package.ts'
 
 class Door extends Actor {
   allowed(): undefined {}
@@ -73,7 +73,7 @@ describeOtp(
 
     beforeAll(async () => {
       ;[elixir, node] = await scene.connected('elixir')
-      await compileElixir(elixir, packageFile('store.ex'))
+      await compileElixir(elixir, ...CLUSTER_FILES)
       await elixir.eval(`
         defmodule Probe do
           use GenServer

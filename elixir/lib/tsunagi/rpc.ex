@@ -24,23 +24,28 @@ defmodule Tsunagi.RPC do
   A failed call also ends with `:stop`. The `:exception` event is for mistakes, such as an invalid option.
   """
 
-  alias Tsunagi.RPC.Error
+  alias Tsunagi.RPC.{Deadline, Error, Instances}
 
   # Instances join the `:pg` group that is named after the module, in this scope.
   @scope :tsunagi
   # Actor hosts join the groups that are named after their classes, as strings.
   @actor_scope :tsunagi_actor_hosts
+  # Stores join the groups `{name, cluster}`. See `Tsunagi.Store.Client`.
+  @store_scope :tsunagi_stores
 
   @poll_interval_ms 25
 
   @typedoc "An option of `call/4`."
   @type option :: {:timeout, timeout} | {:idempotent, boolean} | {:node, node | nil}
 
-  @doc "Returns the child specification of the processes that track instances and actor hosts. It takes no options."
+  @doc "Returns the child specification of the processes that track instances, actor hosts and stores. It takes no options."
   @spec child_spec([]) :: Supervisor.child_spec()
   def child_spec(options) do
     Keyword.validate!(options, [])
-    scopes = for scope <- [@scope, @actor_scope], do: %{id: scope, start: {__MODULE__, :start_scope, [scope]}}
+
+    scopes =
+      for scope <- [@scope, @actor_scope, @store_scope], do: %{id: scope, start: {__MODULE__, :start_scope, [scope]}}
+
     %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [scopes, [strategy: :one_for_one]]}}
   end
 
@@ -56,19 +61,13 @@ defmodule Tsunagi.RPC do
 
   @doc "Lists the connected nodes that accept calls to `module`."
   @spec instances(atom) :: [node]
-  def instances(module) when is_atom(module), do: members({@scope, module})
+  def instances(module) when is_atom(module), do: nodes({@scope, module})
 
   @doc "Lists the connected nodes that host an actor class, such as `\"Room\"`."
   @spec actor_hosts(String.t()) :: [node]
-  def actor_hosts(class) when is_binary(class), do: members({@actor_scope, class})
+  def actor_hosts(class) when is_binary(class), do: nodes({@actor_scope, class})
 
-  defp members({scope, group}) do
-    Process.whereis(scope) || raise ArgumentError, "Tsunagi.RPC is not running: add it to your supervision tree"
-
-    # `:pg` removes the members of a disconnected node a moment later.
-    connected = Node.list(:connected)
-    for pid <- :pg.get_members(scope, group), node(pid) in connected, uniq: true, do: node(pid)
-  end
+  defp nodes(group), do: for(pid <- Instances.members(group), uniq: true, do: node(pid))
 
   @doc """
   Calls a function on one of the instances of `module`.
@@ -135,40 +134,22 @@ defmodule Tsunagi.RPC do
     idempotent = options[:idempotent] || false
     is_boolean(idempotent) || raise ArgumentError, "idempotent: expected true or false, got #{inspect(idempotent)}"
 
-    settings = %{deadline: deadline(options[:timeout]), idempotent: idempotent, node: node}
+    settings = %{deadline: Deadline.new(options[:timeout]), idempotent: idempotent, node: node}
     dispatch(Map.merge(request, settings), [], nil)
   end
 
   defp dispatch(request, tried, last_error) do
-    instances = for node <- members(request.group), request.node in [nil, node], do: node
+    instances = for node <- nodes(request.group), request.node in [nil, node], do: node
 
     case instances -- tried do
       [] when instances == [] -> await_instance(request, last_error)
       [] -> {:error, last_error}
-      untried -> attempt(request, choose(untried), tried, last_error)
+      untried -> attempt(request, Instances.choose(untried), tried, last_error)
     end
   end
 
-  defp choose(nodes) do
-    responsive = Enum.reject(nodes, &Process.whereis(prober(&1)))
-    Enum.random(if responsive == [], do: nodes, else: responsive)
-  end
-
-  # A node is avoided while a ping is waiting for it, so a frozen node gets no more calls, but a slow function costs its
-  # node only a round trip.
-  defp suspect(node) do
-    pid = spawn(fn -> receive(do: (:ping -> Node.ping(node)), after: (5_000 -> :ok)) end)
-    Process.register(pid, prober(node))
-    send(pid, :ping)
-  rescue
-    # The name is taken, so a ping is already waiting.
-    ArgumentError -> :ok
-  end
-
-  defp prober(node), do: :"tsunagi_ping_#{node}"
-
   defp await_instance(%{group: {_, name}} = request, last_error) do
-    case remaining_ms(request.deadline) do
+    case Deadline.remaining_ms(request.deadline) do
       0 ->
         {:error, if(may_have_run?(last_error), do: last_error, else: Error.unavailable(name, request.node))}
 
@@ -181,7 +162,7 @@ defmodule Tsunagi.RPC do
 
   defp attempt(request, node, tried, last_error) do
     with {:error, error} <- invoke(request, node) do
-      if error.reason == :timeout, do: suspect(node)
+      if error.reason == :timeout, do: Instances.probe(node)
 
       if retry?(request, error) do
         # Never report that the function did not run if an earlier attempt may have run it.
@@ -193,13 +174,14 @@ defmodule Tsunagi.RPC do
   end
 
   defp invoke(%{mfa: {module, function, args} = mfa, deadline: deadline}, node) do
-    {:ok, Tsunagi.Trace.propagate(fn -> :erpc.call(node, module, function, args, remaining_ms(deadline)) end), node}
+    {:ok, Tsunagi.Trace.propagate(fn -> :erpc.call(node, module, function, args, Deadline.remaining_ms(deadline)) end),
+     node}
   catch
     kind, reason -> {:error, Error.from_erpc(kind, reason, node, mfa)}
   end
 
   defp invoke(%{message: message, label: label, deadline: deadline}, node) do
-    call = fn -> GenServer.call({:tsunagi_actors, node}, message, remaining_ms(deadline)) end
+    call = fn -> GenServer.call({:tsunagi_actors, node}, message, Deadline.remaining_ms(deadline)) end
 
     case Tsunagi.Trace.propagate(call) do
       {:ok, value} -> {:ok, value, node}
@@ -210,15 +192,9 @@ defmodule Tsunagi.RPC do
   end
 
   defp retry?(request, %Error{reason: reason}) do
-    remaining_ms(request.deadline) != 0 and
+    Deadline.remaining_ms(request.deadline) != 0 and
       (reason in [:undefined, :overloaded] or (reason == :exited and request.idempotent))
   end
 
   defp may_have_run?(error), do: match?(%Error{reason: :exited}, error)
-
-  defp deadline(:infinity), do: :infinity
-  defp deadline(ms) when is_integer(ms) and ms >= 0, do: System.monotonic_time(:millisecond) + ms
-
-  defp remaining_ms(:infinity), do: :infinity
-  defp remaining_ms(deadline), do: max(deadline - System.monotonic_time(:millisecond), 0)
 end

@@ -1,40 +1,54 @@
 defmodule Tsunagi.Store do
   @moduledoc """
-  Reads, writes and watches the key-value store of a Node.js node.
+  Reads, writes and watches the key-value store of a Node.js cluster, with failover.
 
-  Nothing needs to be started in Elixir. Once the node has called `node.store()`, pass its name:
+  Add `Tsunagi.RPC` to your supervision tree. Once a connected node has called `node.store()`, pass the name of its
+  cluster:
 
-      store = :"app@127.0.0.1"
-      {:ok, _version} = Tsunagi.Store.put(store, "greeting", "hello", ttl: 60_000)
-      {:ok, "hello"} = Tsunagi.Store.get(store, "greeting")
+      {:ok, _version} = Tsunagi.Store.put("shop", "greeting", "hello", ttl: 60_000)
+      {:ok, "hello"} = Tsunagi.Store.get("shop", "greeting")
 
-  For a store with its own name, such as `node.store({ name: 'sessions' })`, pass `{:sessions, node}`.
+  For a store with its own name, such as `node.store({ name: 'sessions' })`, pass `{:sessions, "shop"}`.
 
-  Every node that has opened the store serves the same data. If node names change with each deploy, pick one that exposes
-  a module: `Enum.random(Tsunagi.RPC.instances(:pricing))`.
+  Each request goes to a random node that has the data and can reach the store's quorum or database. Reads are
+  consistent: they see every write that was acknowledged before them.
+
+  To use one node only, pass its name in place of the cluster's, such as `:"app@127.0.0.1"`. That needs no
+  `Tsunagi.RPC`, and reads the node's local copy, which can lag.
 
   ## Errors
 
-  A request that the store rejects returns `{:error, {code, message}}`, with a code such as `:ERR_VERSION`. As with
-  `GenServer.call/3`, the caller exits if the node is unreachable, has no such store, or does not reply in time. A write
-  may still have been applied if it timed out, or if the connection was lost.
+  A failed request returns `{:error, {code, message}}`. The code is one of the store's, such as `:ERR_VERSION`, or:
+
+    * `:ERR_NOT_FOUND` - no node offered the store in time. Nothing was written.
+    * `:ERR_NOCONNECTION` - the node is unreachable, or was lost during the request. A write may have been applied.
+    * `:ERR_CLOSED` - the store closed during the request. A write may have been applied.
+    * `:ERR_TIMEOUT` - no reply arrived in time. A write may still be applied.
+
+  A read moves to another node if its node fails or stops responding. A write or a `call/4` moves only if it provably
+  did not run, so it never applies twice.
 
   ## Timeouts
 
-  Every request takes a `:timeout` option in milliseconds. The default of 15,000 leaves time for a failover. `put/4` and
-  `increment/4` pass the option on to the store, whose own default is 10,000, and return `:ERR_TIMEOUT` when it expires.
+  Every request takes a `:timeout` option in milliseconds, which includes the wait for a node. The default of 15,000
+  leaves time for a failover. `put/4` and `increment/4` pass the option on to the store, whose own default is 10,000.
   """
+
+  alias Tsunagi.Store.{Client, Watch}
 
   @default_name :tsunagi_store
   @default_timeout_ms 15_000
-  # The extra wait for a write that has its own timeout, so that the store's error arrives before the caller exits.
+  # The extra wait for a write that has its own timeout, because the store's error explains the delay.
   @reply_margin_ms 1_000
 
-  @typedoc "A node with the default store, a store's name and its node, or a namespace."
-  @type store :: node | {atom, node} | namespace
+  @typedoc "A cluster's name, or a node."
+  @type location :: String.t() | node
+
+  @typedoc "The default store of a location, a store's name and its location, or a namespace."
+  @type store :: location | {atom, location} | namespace
 
   @typedoc "The result of `namespace/2`."
-  @opaque namespace :: {:namespace, {atom, node}, [String.t()]}
+  @opaque namespace :: {:namespace, {atom, location}, [String.t()]}
 
   @typedoc "A string or an atom. `:a` and `\"a\"` are the same key."
   @type key :: String.t() | atom
@@ -42,7 +56,7 @@ defmodule Tsunagi.Store do
   @typedoc "Identifies one write to a key. Pass it as the `:expected` option of `put/4`."
   @type version :: String.t()
 
-  @typedoc "A request that the store rejected."
+  @typedoc "A failed request."
   @type error :: {:error, {code :: atom, message :: String.t()}}
 
   @typedoc "An option of every request."
@@ -53,7 +67,11 @@ defmodule Tsunagi.Store do
           option | {:ttl, pos_integer} | {:stale, non_neg_integer} | {:durability, :local | :majority | :all}
 
   @typedoc "What a watch reports. See `watch/3`."
-  @type event :: {:put, String.t(), term, version} | {:delete, String.t(), version} | :synced
+  @type event ::
+          {:put, String.t(), term, version}
+          | {:delete, String.t(), version | nil}
+          | :synced
+          | {:ended, {atom, String.t()}}
 
   @doc """
   Returns a namespace of the store, like `store.namespace(name)` in JavaScript. Namespaces can be nested.
@@ -67,21 +85,22 @@ defmodule Tsunagi.Store do
 
   @doc "Returns the value of a key, or `:error` if it has none."
   @spec get(store, key, [option]) :: {:ok, term} | :error | error
-  def get(store, key, options \\ []), do: request(store, {:get, key}, options)
+  def get(store, key, options \\ []), do: request(:read, store, {:get, key}, options)
 
   @doc "Returns the value of a key and its version, or `:error` if it has none."
   @spec entry(store, key, [option]) :: {:ok, term, version} | :error | error
-  def entry(store, key, options \\ []), do: request(store, {:entry, key}, options)
+  def entry(store, key, options \\ []), do: request(:read, store, {:entry, key}, options)
 
-  @doc "Returns whether a key has a value. Raises if the store rejects the request, because an error would be truthy."
+  @doc "Returns whether a key has a value. Raises if the request fails, because an error would be truthy."
   @spec has?(store, key, [option]) :: boolean
   def has?(store, key, options \\ []) do
-    with {:error, {code, message}} <- request(store, {:has, key}, options), do: raise("#{code}: #{message}")
+    with {:error, {code, message}} <- request(:read, store, {:has, key}, options), do: raise("#{code}: #{message}")
   end
 
   @doc "Lists the keys that start with `prefix`."
   @spec keys(store, String.t(), [option]) :: {:ok, [String.t()]} | error
-  def keys(store, prefix \\ "", options \\ []) when is_binary(prefix), do: request(store, {:keys, prefix}, options)
+  def keys(store, prefix \\ "", options \\ []) when is_binary(prefix),
+    do: request(:read, store, {:keys, prefix}, options)
 
   @doc """
   Writes a value, and returns its version.
@@ -142,15 +161,15 @@ defmodule Tsunagi.Store do
 
   @doc "Sets a key's time to live in milliseconds, or removes it with `:infinity`. Returns whether the key had a value."
   @spec expire(store, key, pos_integer | :infinity, [option]) :: {:ok, boolean} | error
-  def expire(store, key, ttl, options \\ []), do: request(store, {:expire, key, ttl}, options)
+  def expire(store, key, ttl, options \\ []), do: request(:write, store, {:expire, key, ttl}, options)
 
   @doc "Deletes a key, and returns whether it had a value."
   @spec delete(store, key, [option]) :: {:ok, boolean} | error
-  def delete(store, key, options \\ []), do: request(store, {:delete, key}, options)
+  def delete(store, key, options \\ []), do: request(:write, store, {:delete, key}, options)
 
   @doc "Runs a function that JavaScript added with `store.define`. If it throws, the code is `:ERR_RPC_EXCEPTION`."
   @spec call(store, String.t() | atom, [term], [option]) :: {:ok, term} | error
-  def call(store, name, args, options \\ []), do: request(store, {:call, name, args}, options)
+  def call(store, name, args, options \\ []), do: request(:write, store, {:call, name, args}, options)
 
   @doc """
   Watches a key, or all keys with a prefix. `{:prefix, ""}` watches every key.
@@ -158,18 +177,26 @@ defmodule Tsunagi.Store do
   The calling process receives `{:tsunagi_store, watch, event}` messages: a `:put` for each existing value, then
   `:synced`, and then an `t:event/0` for each change.
 
-      {:ok, watch} = Tsunagi.Store.watch(store, {:prefix, "flags."})
-      Process.monitor(watch)
+      {:ok, watch} = Tsunagi.Store.watch("shop", {:prefix, "flags."})
 
-  The watch is a process on the Node.js node. It ends when the caller exits, the store closes or the connection is lost,
-  so monitor it, and watch again if it goes down.
+  If its node fails, a cluster's watch resumes on another node, and reports how the keys have changed in the meantime.
+  A deletion in that time has the version `nil`.
+
+  The last event is `{:ended, {code, message}}` if no node takes over within the `:timeout`, or if a named node is lost.
+  The watch is a process, which then exits. It also exits with the caller.
   """
   @spec watch(store, key | {:prefix, String.t()}, [option]) :: {:ok, pid} | error
-  def watch(store, key_or_prefix, options \\ []), do: request(store, {:watch, key_or_prefix}, options)
+  def watch(store, key_or_prefix, options \\ []) do
+    {server, request} = address(store, {:watch, key_or_prefix})
+    Watch.start(server, request, timeout!(options))
+  end
 
   @doc "Ends a watch. Events that it has already sent stay in the mailbox."
   @spec unwatch(store, pid, [option]) :: :ok
-  def unwatch(store, watch, options \\ []) when is_pid(watch), do: request(store, {:unwatch, watch}, options)
+  def unwatch(_store, watch, options \\ []) when is_pid(watch) do
+    timeout!(options)
+    Watch.stop(watch)
+  end
 
   # The store validates a write's options. It has no infinite timeout, so the longest that a timer allows stands in.
   defp write(store, request, options) do
@@ -180,20 +207,27 @@ defmodule Tsunagi.Store do
         timeout -> {options, timeout + @reply_margin_ms}
       end
 
-    request(store, Tuple.insert_at(request, tuple_size(request), options), timeout: wait)
+    request(:write, store, Tuple.insert_at(request, tuple_size(request), options), timeout: wait)
   end
 
-  defp request({:namespace, server, names}, request, options),
-    do: request(server, {:namespace, names, request}, options)
-
-  defp request(store, request, options) do
-    options = Keyword.validate!(options, timeout: @default_timeout_ms)
-    GenServer.call(server(store), request, options[:timeout])
+  defp request(kind, store, request, options) do
+    {server, request} = address(store, request)
+    with {:reply, reply, _from} <- Client.request(kind, server, request, timeout!(options)), do: reply
   end
 
-  defp server(node) when is_atom(node), do: {@default_name, node}
-  defp server({name, node}) when is_atom(name) and is_atom(node), do: {name, node}
+  defp timeout!(options), do: Keyword.validate!(options, timeout: @default_timeout_ms)[:timeout]
 
-  defp server(other),
-    do: raise(ArgumentError, "expected a node name as an atom, {name, node} or a namespace, got #{inspect(other)}")
+  defp address({:namespace, server, names}, request), do: {server, {:namespace, names, request}}
+  defp address(store, request), do: {server(store), request}
+
+  defp server({name, location}) when is_atom(name), do: {name, location!(location)}
+  defp server(location), do: {@default_name, location!(location)}
+
+  # Only a node's name has an @, which catches a node as a string and a cluster as an atom.
+  defp location!(location) do
+    if (is_atom(location) or is_binary(location)) and is_atom(location) == String.contains?("#{location}", "@"),
+      do: location,
+      else:
+        raise(ArgumentError, "expected a node name as an atom or a cluster name as a string, got #{inspect(location)}")
+  end
 end

@@ -12,3 +12,21 @@ export async function compileElixir(elixir: OtpNode, ...files: readonly URL[]): 
 export function packageFile(name: string): URL {
   return new URL(`../../../elixir/lib/tsunagi/${name}`, import.meta.url)
 }
+
+/** `Tsunagi.RPC`, `Tsunagi.Store` and what they need, in the order of compilation. */
+export const CLUSTER_FILES = [
+  'trace.ex',
+  'rpc/error.ex',
+  'rpc/deadline.ex',
+  'rpc/instances.ex',
+  'rpc.ex',
+  'store/client.ex',
+  'store/watch.ex',
+  'store.ex',
+].map(packageFile)
+
+/** Compiles {@link CLUSTER_FILES} in a node, and starts `Tsunagi.RPC`. */
+export async function startPackage(elixir: OtpNode): Promise<void> {
+  await compileElixir(elixir, ...CLUSTER_FILES)
+  await elixir.eval('{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)')
+}
