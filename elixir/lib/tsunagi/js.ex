@@ -52,7 +52,8 @@ defmodule Tsunagi.JS do
 
   If the `:telemetry` application is running, each call emits `[:tsunagi, :js, :call, :start]` and
   `[:tsunagi, :js, :call, :stop]`, with `pool` and `function` metadata. The stop event has a `duration` measurement in
-  native time units, and adds `result` to the metadata: either `:ok` or the error's `reason`.
+  native time units, and adds `result` to the metadata: either `:ok` or the error's `reason`. It is `:exited` if the caller
+  exits because the pool is down.
   """
 
   alias Tsunagi.JS.{Error, Guard, Handlers, Inputs, Pool, Reader, Telemetry}
@@ -254,7 +255,7 @@ defmodule Tsunagi.JS do
     span = Telemetry.start(pool, function)
 
     result =
-      case Pool.call(pool, frame, timeout) do
+      case Telemetry.stop_on_exit(span, fn -> Pool.call(pool, frame, timeout) end) do
         {:ok, answer} -> Error.decode(answer)
         {:error, reason, message} -> {:error, %Error{reason: reason, message: message}}
       end

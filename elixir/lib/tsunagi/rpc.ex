@@ -8,7 +8,7 @@ defmodule Tsunagi.RPC do
       #=> {:ok, 4.5}
 
   Each call goes to a random instance. It moves to another instance if the function provably did not run, and continues
-  the current OpenTelemetry trace, if there is one. `call_actor/5` does the same for actors.
+  the current OpenTelemetry trace, if there is one. `call_actor/5` calls actors.
 
   ## Telemetry
 
@@ -24,7 +24,7 @@ defmodule Tsunagi.RPC do
   A failed call also ends with `:stop`. The `:exception` event is for mistakes, such as an invalid option.
   """
 
-  alias Tsunagi.RPC.{Deadline, Error, Instances}
+  alias Tsunagi.RPC.{ActorCall, Deadline, Error, Instances, Lanes}
 
   # Instances join the `:pg` group that is named after the module, in this scope.
   @scope :tsunagi
@@ -46,7 +46,7 @@ defmodule Tsunagi.RPC do
     scopes =
       for scope <- [@scope, @actor_scope, @store_scope], do: %{id: scope, start: {__MODULE__, :start_scope, [scope]}}
 
-    %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [scopes, [strategy: :one_for_one]]}}
+    %{id: __MODULE__, type: :supervisor, start: {Supervisor, :start_link, [[Lanes | scopes], [strategy: :one_for_one]]}}
   end
 
   @doc false
@@ -101,16 +101,24 @@ defmodule Tsunagi.RPC do
       Tsunagi.RPC.call_actor("Room", "lobby", :join, ["ada"])
       #=> {:ok, 1}
 
-  It takes the options of `call/4`, and `:meta`, a map for the host's interceptor. A host waits at most 15 seconds.
-  `:node` selects the host that receives the call, which forwards it if the actor lives on another node.
+  If a host crashes, freezes or shuts down, the call is retried through another host, and changes the actor's state
+  once. A call that fails with `:timeout` or `:exited` may have taken effect, and repeating it makes a new call.
+
+  ## Options
+
+    * `:timeout` - the total time in milliseconds. Default 15,000, which leaves time for a failover. A call waits at
+      most 5 minutes.
+    * `:node` - the only host that may receive the call. It forwards the call if the actor lives on another node.
+    * `:meta` - a map for the host's interceptor.
   """
   @spec call_actor(String.t(), String.t(), atom, [term], [option | {:meta, map}]) :: {:ok, term} | {:error, Error.t()}
   def call_actor(class, id, method, args \\ [], options \\ [])
       when is_binary(class) and is_binary(id) and is_atom(method) and is_list(args) do
-    {meta, options} = Keyword.pop(options, :meta)
-    message = if meta, do: {class, id, method, args, meta}, else: {class, id, method, args}
-    request = %{group: {@actor_scope, class}, message: message, label: "#{class}.#{method}"}
-    span(:call_actor, %{class: class, id: id, method: method}, fn -> start(request, options) end)
+    span(:call_actor, %{class: class, id: id, method: method}, fn ->
+      options = validate!(options, timeout: 15_000, meta: nil)
+      request = {class, id, method, args, options[:meta] || %{}}
+      ActorCall.run({@actor_scope, class}, request, options[:timeout], options[:node])
+    end)
   end
 
   defp span(event, metadata, call) do
@@ -128,14 +136,18 @@ defmodule Tsunagi.RPC do
   end
 
   defp start(request, options) do
-    options = Keyword.validate!(options, timeout: 5_000, idempotent: false, node: nil)
+    options = validate!(options, timeout: 5_000)
+    settings = %{deadline: Deadline.new(options[:timeout]), idempotent: !!options[:idempotent], node: options[:node]}
+    dispatch(Map.merge(request, settings), [], nil)
+  end
+
+  defp validate!(options, defaults) do
+    options = Keyword.validate!(options, defaults ++ [idempotent: false, node: nil])
     node = options[:node]
     is_atom(node) || raise ArgumentError, "node: expected a node name as an atom, got #{inspect(node)}"
     idempotent = options[:idempotent] || false
     is_boolean(idempotent) || raise ArgumentError, "idempotent: expected true or false, got #{inspect(idempotent)}"
-
-    settings = %{deadline: Deadline.new(options[:timeout]), idempotent: idempotent, node: node}
-    dispatch(Map.merge(request, settings), [], nil)
+    options
   end
 
   defp dispatch(request, tried, last_error) do
@@ -178,17 +190,6 @@ defmodule Tsunagi.RPC do
      node}
   catch
     kind, reason -> {:error, Error.from_erpc(kind, reason, node, mfa)}
-  end
-
-  defp invoke(%{message: message, label: label, deadline: deadline}, node) do
-    call = fn -> GenServer.call({:tsunagi_actors, node}, message, Deadline.remaining_ms(deadline)) end
-
-    case Tsunagi.Trace.propagate(call) do
-      {:ok, value} -> {:ok, value, node}
-      {:error, fields} -> {:error, Error.from_actor(fields, node)}
-    end
-  catch
-    :exit, {reason, {GenServer, :call, _}} -> {:error, Error.from_exit(reason, node, label)}
   end
 
   defp retry?(request, %Error{reason: reason}) do

@@ -54,6 +54,29 @@ defmodule Tsunagi.TelemetryTest do
       end
     end
 
+    describe "Tsunagi.JS" do
+      setup context do
+        {:ok, _} = Application.ensure_all_started(:telemetry)
+        events = for event <- [:start, :stop], do: [:tsunagi, :js, :call, event]
+        :telemetry.attach_many(context.test, events, &__MODULE__.forward/4, self())
+        on_exit(fn -> :telemetry.detach(context.test) end)
+      end
+
+      test "ends the span of a call whose pool is not running" do
+        assert {:noproc, _} = catch_exit(JS.call("math", [], name: :missing))
+        assert_received {[:call, :start], _, %{pool: :missing}}
+        assert_received {[:call, :stop], %{duration: _}, %{pool: :missing, result: :exited}}
+      end
+
+      test "ends the span of a call or a stream whose pool crashes" do
+        for run <- [&JS.call("math", [], name: &1), &Enum.to_list(JS.stream!("math", [], name: &1))] do
+          pool = spawn(fn -> receive(do: (_ -> exit(:crashed))) end)
+          assert {:crashed, _} = catch_exit(run.(pool))
+          assert_received {[:call, :stop], _, %{pool: ^pool, result: :exited}}
+        end
+      end
+    end
+
     def forward([_, _ | event], measurements, metadata, pid), do: send(pid, {event, measurements, metadata})
   end
 end

@@ -12,7 +12,7 @@ import type { ActorOptions } from '../api/actor.ts'
 import { CONNECTION_METHODS, SYNC_METHOD } from '../protocol/connection-wire.ts'
 import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from '../protocol/wire.ts'
 import type { Turn } from '../runtime/turn.ts'
-import type { RoutedCall } from './router.ts'
+import type { CallOrigin, RoutedCall } from './router.ts'
 
 /** Longer than the failover from a frozen host, which takes about 10 s with `members`. */
 const DEFAULT_TIMEOUT_MS = 15_000
@@ -21,10 +21,11 @@ export const DEFAULT_CALL_SETTINGS = resolveActorOptions({})
 /** A call to an actor, from the caller's side. */
 export class ActorCall extends TypedCall implements RoutedCall {
   readonly address: string
+  readonly origin: CallOrigin | undefined
   turn: Turn | undefined = undefined
   number = 0
   host: string | undefined = undefined
-  mayHaveRun = false
+  mayHaveRun: boolean
   declined: Map<string, TsunagiError> | undefined = undefined
   readonly #router: CallRouter<ActorCall>
 
@@ -36,9 +37,12 @@ export class ActorCall extends TypedCall implements RoutedCall {
     method: string,
     args: readonly unknown[],
     settings: CallSettings,
+    origin?: CallOrigin,
   ) {
     super(channel, router, className, method, args, settings)
     this.address = address
+    this.origin = origin
+    this.mayHaveRun = origin?.isRepeated === true
     this.#router = router
   }
 
@@ -65,6 +69,7 @@ export function callActor(
   method: string,
   args: readonly unknown[],
   settings = DEFAULT_CALL_SETTINGS,
+  origin?: CallOrigin,
 ): Promise<unknown> {
   try {
     // A timeout's error needs the name as an atom, and nothing would catch an exception in its timer.
@@ -72,7 +77,7 @@ export function callActor(
     if (CONNECTION_METHODS.has(method)) {
       throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${className} has no method ${method}`)
     }
-    return new ActorCall(channel, router, className, address, method, args, settings).start()
+    return new ActorCall(channel, router, className, address, method, args, settings, origin).start()
   } catch (error) {
     return asIterable(Promise.reject(error))
   }

@@ -27,11 +27,21 @@ const MAX_RETRY_DELAY_MS = 100
 const RECENT_REFUSAL_MS = 1000
 const MAX_REMEMBERED_REDIRECTS = 100_000
 
+/** The identity that a BEAM process has given its call, so that any host can send it again. See `CallHeader`. */
+export interface CallOrigin {
+  readonly caller: number
+  readonly number: number
+  /** Whether an attempt through another host may have run. */
+  readonly isRepeated: boolean
+}
+
 /** A call, as its {@link ActorRouter} sees it. */
 export interface RoutedCall extends AwaitedCall {
   /** The turn that is waiting for this call, if an actor has made it. */
   readonly turn: Turn | undefined
   readonly isSettled: boolean
+  /** Set if this node only forwards the call. */
+  readonly origin?: CallOrigin | undefined
   number: number
   host: string | undefined
   /** An earlier attempt may have changed the state, so a refusal no longer proves that the call has had no effect. */
@@ -56,6 +66,8 @@ export interface RouterEnvironment {
 
 /** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
 interface Route {
+  /** See {@link routeKey}. */
+  readonly key: string
   readonly address: string
   /** Oldest first. */
   readonly calls: RoutedCall[]
@@ -99,7 +111,8 @@ export class ActorRouter {
     if (turn !== undefined) turn.awaited = (turn.awaited ?? new Set<AwaitedCall>()).add(call)
     if (this.#routes.size === 0) this.#environment.health.watch(this.#check)
 
-    const known = this.#routes.get(address)
+    const key = routeKey(call)
+    const known = this.#routes.get(key)
     const previous = known?.calls.at(-1)
     // A route without calls has not been told if its host has gone.
     if (known !== undefined && (previous !== undefined || this.#isReachable(known.host as string, address))) {
@@ -109,6 +122,7 @@ export class ActorRouter {
     }
 
     const route: Route = {
+      key,
       address,
       calls: [call],
       host: undefined,
@@ -120,13 +134,13 @@ export class ActorRouter {
       timer: undefined,
       waiter: undefined,
     }
-    this.#routes.set(address, route)
+    this.#routes.set(key, route)
     this.#resume(route)
   }
 
   /** Handles a refusal from `protocol/wire.ts`. */
   refused(call: RoutedCall, host: string, reason: Term): void {
-    const route = this.#routes.get(call.address) as Route
+    const route = this.#routes.get(routeKey(call)) as Route
     const [kind, detail, message] = isTuple(reason) ? reason : [reason]
     const toError = (): TsunagiError => new TsunagiError(detail as ErrorCode, String(message))
 
@@ -150,7 +164,7 @@ export class ActorRouter {
 
   /** The connection was lost while the call was in flight. */
   lost(call: RoutedCall): void {
-    const route = this.#routes.get(call.address) as Route
+    const route = this.#routes.get(routeKey(call)) as Route
     call.mayHaveRun = true
     route.host = undefined
     this.#attemptEnded(route, call)
@@ -158,7 +172,7 @@ export class ActorRouter {
 
   /** The call has its outcome, or its caller has given up. */
   settled(call: RoutedCall): void {
-    const route = this.#routes.get(call.address)
+    const route = this.#routes.get(routeKey(call))
     if (route === undefined || call.number === 0) return
     this.unanswered--
     call.turn?.awaited?.delete(call)
@@ -172,9 +186,9 @@ export class ActorRouter {
       waiter.notify()
     }
 
-    if (route.calls.length === 0 && route.host === undefined) {
+    if (route.calls.length === 0 && (route.host === undefined || call.origin !== undefined)) {
       route.timer?.cancel()
-      this.#routes.delete(call.address)
+      this.#routes.delete(route.key)
     } else if (call.host !== undefined) {
       route.retries = 0
       route.avoided = undefined
@@ -195,9 +209,10 @@ export class ActorRouter {
   }
 
   /** Explains why a call has no reply yet. */
-  describeDelay({ address, declined, host }: RoutedCall): string {
+  describeDelay(call: RoutedCall): string {
+    const { address, declined, host } = call
     const { clock, isConnected } = this.#environment
-    const moved = this.#routes.get(address)?.moved
+    const moved = this.#routes.get(routeKey(call))?.moved
     if (moved !== undefined && clock.now() - moved.at < RECENT_REFUSAL_MS) {
       const { by, to } = moved
       if (to === by || !isConnected(to, address)) return `it is on ${describeUnreachable(to, by)}`
@@ -225,9 +240,10 @@ export class ActorRouter {
   }
 
   #send(route: Route, call: RoutedCall, previous: RoutedCall | undefined): void {
-    const { address, number, turn } = call
-    const { caller } = this.#environment
-    const oldest = (route.calls[0] as RoutedCall).number
+    const { address, origin, turn } = call
+    const { caller } = origin ?? this.#environment
+    const { number } = origin ?? call
+    const oldest = (origin ?? (route.calls[0] as RoutedCall)).number
     const flags =
       (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
 
@@ -298,7 +314,7 @@ export class ActorRouter {
     // There can be very many routes, so they are visited only every other time.
     if (++this.#checks % 2 === 1) return true
     for (const route of [...this.#routes.values()]) {
-      if (route.calls.length === 0) this.#routes.delete(route.address)
+      if (route.calls.length === 0) this.#routes.delete(route.key)
       const host = route.calls.find((call) => call.host !== undefined)?.host
       if (host === undefined) continue
 
@@ -324,6 +340,11 @@ export class ActorRouter {
     route.inFlight = 0
     this.#sendAll(route, host)
   }
+}
+
+/** A forwarded call has a route of its own, because it has no place in the order of this node's calls. */
+function routeKey({ address, number, origin }: RoutedCall): string {
+  return origin === undefined ? address : `${address}\0${number}`
 }
 
 function lastError(declined: RoutedCall['declined']): TsunagiError | undefined {

@@ -1,28 +1,22 @@
-import { errorMessage, hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
-import { abortable, deferred, withTimeout } from '../../base/wait.ts'
-import { snapshotMeta } from '../../calls/protocol/wire.ts'
+import { abortable, deferred } from '../../base/wait.ts'
 import type { IncomingCall } from '../../calls/provider/incoming.ts'
-import { collectStream, isAsyncIterable } from '../../calls/streams/streams.ts'
-import type { From } from '../../erlang/process/from.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
-import { atom, isAtom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
-import { envelope, isList } from '../../erlang/term/term.ts'
-import { isPlainObject } from '../../erlang/term/type-guards.ts'
+import { atom, isTuple, tuple } from '../../erlang/term/index.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, TASKS_PREFIX, TRASH_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Change } from '../../store/engine/engine.ts'
 import { type Store, storeInternals } from '../../store/store.ts'
 import type { ActorNode } from '../api/actor.ts'
-import { callActor, DEFAULT_CALL_SETTINGS } from '../caller/actor-call.ts'
+import { callActor } from '../caller/actor-call.ts'
 import type { ActorClient } from '../caller/client.ts'
 import {
   ACTOR_SERVICE,
   ACTORS,
-  actorAddress,
   DELETE_METHOD,
   decodeHeader,
   LIST_METHOD,
@@ -37,6 +31,7 @@ import { StorageCleanup } from '../storage/storage-cleanup.ts'
 import { StorageIndex } from '../storage/storage-index.ts'
 import { StorageMoves } from '../storage/storage-moves.ts'
 import { followAlarms } from './alarm-wakes.ts'
+import { BeamGateway } from './beam-gateway.ts'
 import { type DepartureEnvironment, onUncaughtException } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import { ActorHost } from './host.ts'
@@ -362,10 +357,10 @@ export class ActorServer {
     }
   }
 
-  #call(address: string, method: string, args: readonly unknown[], settings = DEFAULT_CALL_SETTINGS): Promise<unknown> {
+  #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
     const [className] = splitAddress(address)
     const { calls } = internalsOf(this.#node)
-    return callActor(calls, this.#client, className, address, method, args, settings)
+    return callActor(calls, this.#client, className, address, method, args)
   }
 
   #sendProbe(node: string, probe: Probe): void {
@@ -378,60 +373,16 @@ export class ActorServer {
   }
 
   #openProcess(): ServiceProcess {
+    const gateway = new BeamGateway(internalsOf(this.#node), this.#client)
     const process = internalsOf(this.#node).serve(ACTORS, {}, (message) => {
       if (isTuple(message) && message[0] === PROBE) this.#host.receiveProbe(message[1] as unknown as Probe)
+      else gateway.receive(message)
     })
     process.about = 'actors'
     process.callHandler = (request, from) => {
-      void this.#forward(request, from)
+      void gateway.call(request, from)
       return noReply
     }
     return process
   }
-
-  /** Answers a `GenServer.call` of the form `{class, id, method, args[, meta]}`. The actor may be on any host. */
-  async #forward(request: Term, from: From): Promise<void> {
-    try {
-      const [className, id, method, args, meta = {}] =
-        isTuple(request) && request.length <= 5 ? request.map(toName) : []
-      if (typeof method !== 'string' || !isList(args)) {
-        throw new OptionError(
-          'request',
-          request,
-          '{class, id, method, args}, such as {"Room", "lobby", :join, ["ada"]}',
-        )
-      }
-
-      const fields: unknown = meta instanceof Map ? Object.fromEntries(meta) : meta
-      if (!isPlainObject(fields)) throw new OptionError('meta', undefined, '', 'meta: expected a map')
-
-      const address = actorAddress(className as string, id as string)
-      const snapshot = snapshotMeta(fields, internalsOf(this.#node).limits.callMetaBytes, this.#types)
-      const result = await this.#client.rejectUnknownClass(className as string, (signals) =>
-        this.#call(address, method, args, { ...DEFAULT_CALL_SETTINGS, meta: snapshot, signals, isFromBeam: true }),
-      )
-      const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
-      from.reply(envelope(atom('ok'), value as Term))
-    } catch (error) {
-      const { name = 'Error', code = null } = error instanceof Error ? (error as NodeJS.ErrnoException) : {}
-      from.reply(tuple(atom('error'), { name, message: errorMessage(error), code }))
-    }
-  }
-
-  /** A `GenServer.call` has a single reply, so a stream becomes a list. */
-  async #collect(stream: AsyncIterableIterator<unknown>): Promise<unknown[]> {
-    const { clock, limits } = internalsOf(this.#node)
-    const collect = (signal: AbortSignal): Promise<unknown[]> =>
-      collectStream(stream, limits.mailboxBytes, signal, this.#types)
-    try {
-      return await withTimeout({ clock, timeout: DEFAULT_CALL_SETTINGS.timeout }, 'the stream did not end', collect)
-    } finally {
-      await stream.return?.()
-    }
-  }
-}
-
-/** Elixir code may write a name as an atom or as a string. */
-function toName(term: Term): Term {
-  return isAtom(term) ? term.name : term
 }

@@ -19,6 +19,8 @@ export const CLUSTER_FILES = [
   'rpc/error.ex',
   'rpc/deadline.ex',
   'rpc/instances.ex',
+  'rpc/lanes.ex',
+  'rpc/actor_call.ex',
   'rpc.ex',
   'store/client.ex',
   'store/watch.ex',

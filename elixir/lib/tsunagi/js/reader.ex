@@ -29,7 +29,7 @@ defmodule Tsunagi.JS.Reader do
     reader = :erlang.monitor(:process, pool, alias: :demonitor)
     state = %__MODULE__{pool: pool, alias: reader, timeout: timeout, span: span, inputs: inputs}
 
-    case Pool.stream(pool, frame, reader) do
+    case Telemetry.stop_on_exit(span, fn -> Pool.stream(pool, frame, reader) end) do
       {:ok, call} -> %{state | call: call}
       {:error, reason, message} -> %{state | outcome: failure(reason, message)}
     end

@@ -38,11 +38,11 @@ defmodule Tsunagi.RPC.Error do
     %__MODULE__{reason: reason, name: name, message: message, code: code, value: value, node: node}
   end
 
-  # Converts the reason with which a `GenServer.call/3` to a host exited.
+  # Converts the reason for which a host has not replied.
   @doc false
   @spec from_exit(term, node, String.t()) :: t
   def from_exit(exit, node, label) do
-    reason = Map.get(%{timeout: :timeout, noproc: :overloaded}, exit, :exited)
+    reason = Map.get(%{timeout: :timeout, abandoned: :timeout, noproc: :overloaded}, exit, :exited)
     %__MODULE__{reason: reason, message: "#{label} on #{node} failed: #{inspect(exit)}", node: node}
   end
 
