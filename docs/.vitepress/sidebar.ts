@@ -72,6 +72,7 @@ export const sidebar: Section[] = [
     items: [
       { text: 'Actors', link: '/actors/actors' },
       { text: 'Alarms and tasks', link: '/actors/alarms-and-tasks' },
+      { text: 'Take a booking', link: '/actors/booking' },
       { text: 'WebSockets', link: '/actors/websockets' },
       { text: 'Manage actors', link: '/actors/managing' },
     ],
