@@ -75,7 +75,14 @@ async function book(fatalStep: string, statuses: number[]) {
 }
 
 const SLOW = { timeout: 180_000 }
-const SOLD = { status: 'paid', again: 'paid', rival: 'not booked', jobs: 1, charged: ['f81d4fae'], emailed: ['f81d4fae'] }
+const SOLD = {
+  status: 'paid',
+  again: 'paid',
+  rival: 'not booked',
+  jobs: 1,
+  charged: ['f81d4fae'],
+  emailed: ['f81d4fae'],
+}
 const DECLINED = { ...SOLD, status: 'declined', again: 'declined', rival: 'paying', jobs: 0, emailed: [] }
 
 it.concurrent.each([

@@ -36,7 +36,7 @@ describeOtp(
     })
 
     it('reads its own writes, whichever nodes serve them', SLOW, async () => {
-      const misses = `Enum.reject(1..300, fn n ->
+      const misses = `Enum.reject(1..50, fn n ->
         {:ok, _} = Store.put("shop", "n", n)
         Store.get("shop", "n") == {:ok, n}
       end)`

@@ -27,7 +27,7 @@ defmodule Tsunagi.JS do
   | --- | --- |
   | integer of any size | `number`, or `bigint` if a `number` would lose precision |
   | non-UTF-8 binary (as an argument) | `Uint8Array` |
-  | binary (as a result) | `Uint8Array`, `Buffer` |
+  | binary (as a result) | `Buffer`, or any typed array |
   | map, list (as a result) | `Map`, `Set` |
 
   Dates and times become ISO 8601 strings. Other structs are encoded with `Jason` or Elixir's `JSON`, so `@derive` can
@@ -119,9 +119,9 @@ defmodule Tsunagi.JS do
       10,000. At most `pool_size * concurrency + max_waiting` handlers run concurrently.
     * `:hang_timeout` - kills a process once its event loop has been blocked for this many milliseconds and no caller is
       waiting for a function that it has started. Default 5,000.
-    * `:max_calls` - replaces a process after at most this many calls. Default `:infinity`.
-    * `:max_memory` - replaces a process when its memory usage exceeds this many bytes. Must be at least 64,000,000.
-      Default `:infinity`.
+    * `:max_calls` - replaces a process after at most this many calls, without failing any. Default `:infinity`.
+    * `:max_memory` - replaces a process when its memory usage exceeds this many bytes, without failing calls. Must be
+      at least 64,000,000. Default `:infinity`.
     * `:handlers` - the Elixir functions that JavaScript can call, keyed by their JavaScript names.
     * `:env` - environment variables for the Node.js processes. In a release or with `MIX_ENV=prod`, `NODE_ENV` defaults
       to `production`.
