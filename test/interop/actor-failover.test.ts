@@ -68,7 +68,8 @@ describeOtp(
       expect(sums).toBe('true')
 
       await shop.eval(`{:ok, _} = ${call('burst', 'addAndPad', '[100_000]')}`)
-      const recordBytes = async () => JSON.parse(await shop.eval(`elem(${call('probe', 'recordBytes', '["burst"]')}, 1)`))
+      const recordBytes = async () =>
+        JSON.parse(await shop.eval(`elem(${call('probe', 'recordBytes', '["burst"]')}, 1)`))
       await expect.poll(recordBytes, { timeout: 20_000 }).toBeLessThan(10_000)
     })
   },
