@@ -179,6 +179,8 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
       }
 
       // A page that the build prerendered is shared too, and outlives the revalidation of another page.
+      // Its tag is stale by now, and a stale page would be replaced in the background.
+      await post(servers[0], 'revalidate', { tag: 'item', profile: { expire: 0 }, isAwaited: true })
       const built = await sharedStamp(servers, '/item/built')
       const tea = await sharedStamp(servers, '/item/tea')
       await post(servers[0], 'revalidate', { path: '/item/tea' })
@@ -251,7 +253,7 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
       const tea = await sharedStamp(servers, '/item/tea')
       const rendering = stampOf(servers[0], '/item/slow')
       await origin.arrived
-      await post(servers[1], 'revalidate', { tag: 'item' })
+      await post(servers[1], 'revalidate', { tag: 'item', profile: { expire: 0 } })
       await sharedStamp(servers, '/item/tea', tea)
       origin.release()
       const outdated = await rendering
