@@ -58,6 +58,8 @@ interface Envelope {
   heard?: string
   /** In heartbeats: the sender's `maxDisconnectionDuration`, or 0 without recovery. */
   retentionMs?: number
+  /** In heartbeats: whether the sender has said goodbye, which a server that started later has not heard. */
+  isRetired?: boolean
   /** In heartbeats: the port on which the sender's node listens, if any. */
   port?: number | undefined
 }

@@ -220,8 +220,8 @@ export class Participant {
     if (this.role === 'standby') message.isStandby = true
     if (HEARTBEAT_TYPES.includes(message.type)) {
       message.heard = [this.recovery?.log.heard, `${senderName(this.#uid)}:${this.#lastNumber}`].filter(Boolean).join()
-      // A server that starts now must not choose a draining one as its successor.
-      message.retentionMs = this.#isDraining ? 0 : Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      message.retentionMs = Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      message.isRetired = this.role === 'retired'
       message.port = this.channel.node?.listening?.port
       this.recovery?.observe(message)
     }

@@ -51,7 +51,8 @@ export class PeerServers {
         if (!peer.isLive || peer.silentTicks++ * tickMs < timeoutMs) continue
         peer.isLive = false
         // An adapter that emits after it has closed looks like a new emitter, and never reports that it has closed again.
-        if (peer.recovery === 'unknown' && peer.isEmitter) this.#peers.delete(uid)
+        // A retired peer's last heartbeat can likewise follow its node's withdrawal.
+        if (peer.recovery === 'retired' || (peer.recovery === 'unknown' && peer.isEmitter)) this.#peers.delete(uid)
         onTimeout(uid)
       }
     })
@@ -83,7 +84,7 @@ export class PeerServers {
 
   /** Returns true if the sender has become a possible successor, or is no longer one. */
   heardFrom(
-    { uid, type, isEmitter = false, isStandby, heard, retentionMs, port }: AdapterMessage,
+    { uid, type, isEmitter = false, isStandby, isRetired, heard, retentionMs, port }: AdapterMessage,
     node: string,
   ): boolean {
     let peer = this.#peers.get(uid)
@@ -97,10 +98,10 @@ export class PeerServers {
     peer.isEmitter = isEmitter
     peer.port = port ?? peer.port
 
-    if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
+    if (isRetired || type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
       peer.recovery = 'retired'
       for (const settle of this.#claims.values()) settle(uid, null)
-      if (type !== HANDOVER) this.#peers.delete(uid)
+      if (type === MessageType.ADAPTER_CLOSE) this.#peers.delete(uid)
     } else if (heard !== undefined && peer.recovery !== 'retired') {
       peer.recovery = !retentionMs || (isEmitter && !isStandby) ? 'none' : 'owner'
     }

@@ -128,6 +128,24 @@ describe('a saved session', () => {
     expect(await scene.connect(scene.b)).toBe(true)
   })
 
+  it.each(['server', 'emitter'] as const)(
+    'survives on a server that started after a leaving %s had said goodbye',
+    async (kind) => {
+      await using scene = await begin()
+      const leaving = await scene.network[kind]()
+      leaving.emit('leaving')
+      await scene.network.settle()
+      const fresh = await scene.network.server()
+      await scene.disconnect()
+      await scene.connect(fresh)
+      await scene.disconnect()
+
+      await leaving.stop('killed')
+      await scene.network.settle()
+      expect(await scene.connect(fresh)).toBe(true)
+    },
+  )
+
   it('is restored at most once if two servers each believe that the other has exited', async () => {
     await using scene = await begin()
     await scene.disconnect()
