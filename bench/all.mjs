@@ -38,6 +38,7 @@ const COMMANDS = {
   'server-recovery': 'node store/server-recovery.mjs',
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',
   'large-store': 'node store/large-store.mjs',
+  'durable-writes': 'node store/durable-writes.mjs',
   'quorum-cost': 'node store/quorum-cost.mjs',
   operations: 'node store/operations.mjs',
   copies: 'node store/copies.mjs',

@@ -1,4 +1,4 @@
-// Private PostgreSQL and Redis servers on loopback, which sync every commit to disk.
+// Private PostgreSQL, Redis and etcd servers on loopback, which sync every commit to disk.
 import { execFile, execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { chmodSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -81,6 +81,25 @@ export async function startRedisCluster() {
   return shards
 }
 
+/** @param {number} size the number of members @returns {Promise<Server[]>} */
+export async function startEtcd(size) {
+  const address = async () => `http://127.0.0.1:${await freePort()}`
+  const members = []
+  for (let i = 0; i < size; i++) members.push({ name: `member${i}`, peerUrl: await address(), url: await address() })
+  const cluster = members.map(({ name, peerUrl }) => `${name}=${peerUrl}`).join()
+
+  return Promise.all(
+    members.map(({ name, peerUrl, url }) => {
+      const command = [
+        ...['etcd', '--name', name, '--initial-cluster', cluster],
+        ...['--listen-peer-urls', peerUrl, '--initial-advertise-peer-urls', peerUrl],
+        ...['--listen-client-urls', url, '--advertise-client-urls', url],
+      ]
+      return start(command, mkdtempSync(join(tmpdir(), 'tsunagi-bench-')), url)
+    }),
+  )
+}
+
 /** @param {Server} server @param {string[]} words */
 export function askRedis({ url }, ...words) {
   return redisCli('-u', url, ...words)
@@ -116,7 +135,7 @@ async function start([file = '', ...args], directory, url) {
 
   await new Promise((resolve, reject) => {
     for (const output of [server.stdout, server.stderr])
-      output.on('data', (text) => /ready to accept|process up/i.test(text) && resolve(text))
+      output.on('data', (text) => /ready to (accept|serve)|process up/i.test(text) && resolve(text))
     exited.then(() => reject(new Error(`${url} did not start`)), reject)
   })
   const stop = async () => {
