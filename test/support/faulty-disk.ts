@@ -16,7 +16,7 @@ type Call = (...args: unknown[]) => unknown
 const SYNC_CALLS =
   'chmod fstat fsync ftruncate link mkdir open read readdir readFile rename rm stat statfs truncate unlink write writeFile'
 const CALLBACK_CALLS = ['fstat', 'futimes', 'write']
-const PROMISE_CALLS = ['open', 'readdir', 'rename', 'rm', 'stat', 'statfs']
+const PROMISE_CALLS = ['readdir', 'rename', 'rm', 'stat', 'statfs']
 const HANDLE_CALLS = ['close', 'datasync', 'sync', 'truncate', 'write']
 
 /** Intercepts this process's file operations under one directory. A test that uses it must be tagged `isolated`. */
@@ -42,6 +42,7 @@ export class FaultyDisk implements Disposable {
       this.#patch(fs, `${name}Sync`, (real, path, args) => this.#callSync(name, path, () => real(...args)))
     }
     this.#patch(fs, 'closeSync', (real, _path, [file]) => this.#paths.delete(file) && real(file))
+    this.#patch(fs.promises, 'open', (real, path, args) => this.#open(real, path, args))
     for (const name of PROMISE_CALLS) {
       this.#patch(fs.promises, name, (real, path, args) => this.#call(name, path, () => real(...args)))
     }
@@ -105,8 +106,24 @@ export class FaultyDisk implements Disposable {
     this.running.add(running)
     const result = await running.finally(() => this.running.delete(running))
     if (fails) throw fileError(fault, name)
-    if (name === 'open') this.#patchHandle(result as Record<string, Call>, path)
     return this.#withFreeBytes(name, result)
+  }
+
+  /** With `O_DSYNC`, each write is split into its two steps, so that either can fail. */
+  async #open(real: Call, path: string, [, flags, ...rest]: unknown[]): Promise<unknown> {
+    const dsync = typeof flags === 'number' ? flags & fs.constants.O_DSYNC : 0
+    const open = () => real(path, dsync ? (flags as number) ^ dsync : flags, ...rest)
+    const handle = (await this.#call('open', path, open)) as Record<string, Call>
+    this.#patchHandle(handle, path)
+    if (!dsync) return handle
+
+    const { write, datasync } = handle as Record<'write' | 'datasync', Call>
+    handle.write = async (...args) => {
+      const result = await write(...args)
+      await datasync()
+      return result
+    }
+    return handle
   }
 
   #patchHandle(handle: Record<string, Call>, path: string): void {

@@ -15,7 +15,7 @@ import {
   readDirectory,
 } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
-import { ignoring, syncDirectory, truncateFile, writeAll } from './durable-files.ts'
+import { CAN_WRITE_THROUGH, createLog, ignoring, syncDirectory, truncateFile, writeAll } from './durable-files.ts'
 import { DamagedError, frameRecord, type RecordContent } from './records.ts'
 import { StallDetector } from './stall-detector.ts'
 
@@ -69,6 +69,8 @@ export class Disk {
   lostFile: string | undefined
   readonly #directory: string
   readonly #sync: boolean
+  /** Every write to a log flushes it. */
+  readonly #writesThrough: boolean
   /** The highest file number in use. */
   #number: number
   /** The names of the table and the logs that hold the data. */
@@ -98,6 +100,7 @@ export class Disk {
     this.copy = new CopyFile(directory)
     this.#directory = directory
     this.#sync = sync
+    this.#writesThrough = sync && CAN_WRITE_THROUGH
     this.#number = number
   }
 
@@ -325,14 +328,15 @@ export class Disk {
   #writeInSteps(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
     const { stalls } = this
     const step = bytes.length > stalls.stepBytes ? bytes.subarray(0, stalls.stepBytes) : bytes
-    const written = stalls.watch(writeAll(file, step, flushes), flushes ? step.length : 0)
+    const needsSync = flushes && !(this.#writesThrough && file === this.#log)
+    const written = stalls.watch(writeAll(file, step, needsSync), flushes ? step.length : 0)
     return step === bytes ? written : written.then(() => this.#writeInSteps(file, bytes.subarray(step.length), flushes))
   }
 
   async #startLog(): Promise<void> {
     await this.#endLog()
     this.#number++
-    this.#log = await this.stalls.watch(open(this.#logPath, 'ax'))
+    this.#log = await this.stalls.watch(createLog(this.#logPath, this.#writesThrough))
     this.#files.add(this.#logName)
     this.#isIncomplete = true
     if (this.#sync) await this.stalls.watch(syncDirectory(this.#directory))

@@ -1,4 +1,16 @@
-import { type FileHandle, open } from 'node:fs/promises'
+import { constants, type FileHandle, open } from 'node:fs/promises'
+
+/**
+ * Whether a write to a file with `O_DSYNC` is as durable as one followed by `fdatasync`, which takes a second trip
+ * through the thread pool. On macOS, it would stop at the drive's cache.
+ */
+export const CAN_WRITE_THROUGH = process.platform === 'linux'
+
+/** Creates a file for appending, which must not exist yet. */
+export function createLog(path: string, writesThrough: boolean): Promise<FileHandle> {
+  const { O_APPEND, O_CREAT, O_DSYNC, O_EXCL, O_WRONLY } = constants
+  return open(path, O_WRONLY | O_APPEND | O_CREAT | O_EXCL | (writesThrough ? O_DSYNC : 0))
+}
 
 export async function writeAll(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
   for (let at = 0; at < bytes.length; ) at += (await file.write(bytes, at)).bytesWritten
