@@ -38,6 +38,8 @@ const common = {
   // Only for tests with real processes (see retry-setup.ts), and never in a search for rare failures with new seeds.
   retry: process.env.CI === 'true' && !process.env.TSUNAGI_SEED ? 1 : 0,
   expect: { requireAssertions: true },
+  // Keeps transformed modules between runs. Transforming the source takes longer than most files' tests.
+  experimental: { fsModuleCache: true },
 } satisfies TestUserConfig
 
 /** Every test, with a process per file. */
