@@ -8,11 +8,12 @@ import 'reflect-metadata'
 import { randomUUID } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
 import { Server as SocketServer } from 'socket.io'
-import { afterAll, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { TsunagiSessionStore } from '../src/adapters/express-session.ts'
 import { TsunagiPubSub } from '../src/adapters/graphql.ts'
 import { KeyvTsunagi } from '../src/adapters/keyv.ts'
 import { TsunagiClient, TsunagiServer } from '../src/adapters/nestjs.ts'
+import { openCache } from '../src/adapters/next/index.ts'
 import { createRunCoordinator } from '../src/adapters/node-cron.ts'
 import { TsunagiRateLimitStore } from '../src/adapters/rate-limit.ts'
 import { RateLimiterTsunagi } from '../src/adapters/rate-limiter-flexible.ts'
@@ -28,6 +29,12 @@ import * as tsunagi from '../src/index.ts'
 import { mountDashboard, openObservatory, openTelemetry } from '../src/observe/index.ts'
 import { mesh } from '../src/pubsub/index.ts'
 import { startCluster, strategyContext, withCurrentCall } from '../src/testing/index.ts'
+
+// Next.js is not installed.
+vi.mock('../src/base/optional-package.ts', async (original) => ({
+  ...(await original<typeof import('../src/base/optional-package.ts')>()),
+  checkPackage() {},
+}))
 
 const { decode, defineTask, encode, guardCall, OptionError, parse, print, silentLogger, withOptions } = tsunagi
 
@@ -257,6 +264,7 @@ const CALLS: Record<string, [call: (options: never) => unknown, required?: objec
   'RateLimiterTsunagi store': [(store) => new RateLimiterTsunagi({ storeClient: node, points: 1, duration: 1, store })],
   TsunagiThrottlerStorage: [(o) => new TsunagiThrottlerStorage(node, o)],
   createRunCoordinator: [(o) => createRunCoordinator(node, o)],
+  openCache: [(o) => openCache(node, o)],
   createAdapter: [(o) => createAdapter(node, o)],
   TsunagiAdapter: [(o) => closeLater(new TsunagiAdapter(new SocketServer().of('/'), node, o))],
   TsunagiClient: [(o) => new TsunagiClient(withNode(o))],

@@ -90,7 +90,8 @@ describe('the source', () => {
   }
 
   it('takes its timers from base/timers.ts', () => {
-    expect(linesWith(FAKEABLE)).toEqual([])
+    // The Next.js handlers compare with Next.js's own clock, and cannot import Node.js modules.
+    expect(linesWith(FAKEABLE)).toEqual([expect.stringMatching(/^adapters\/next\/cache\.ts: export const localTime /)])
   })
 
   it("reads the application's Date only in adapters, which get timestamps from their libraries", () => {

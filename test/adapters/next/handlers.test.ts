@@ -6,18 +6,18 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { localTime, OPEN_CACHE } from '../../src/adapters/next/cache.ts'
-import IncrementalHandler from '../../src/adapters/next/incremental-handler.ts'
-import { openCache, revalidatePath, revalidateTag, withSharedCache } from '../../src/adapters/next/index.ts'
-import functions from '../../src/adapters/next/use-cache-handler.ts'
-import { deferred } from '../../src/base/wait.ts'
-import type { TsunagiNode } from '../../src/index.ts'
-import { openScene } from '../observe/fake-time-scene.ts'
-import { Cluster } from '../support/cluster.ts'
+import { localTime, OPEN_CACHE } from '../../../src/adapters/next/cache.ts'
+import IncrementalHandler from '../../../src/adapters/next/incremental-handler.ts'
+import { openCache, revalidatePath, revalidateTag, withSharedCache } from '../../../src/adapters/next/index.ts'
+import functions from '../../../src/adapters/next/use-cache-handler.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import type { TsunagiNode } from '../../../src/index.ts'
+import { openScene } from '../../observe/fake-time-scene.ts'
+import { Cluster } from '../../support/cluster.ts'
 
 // Next.js is not installed here. Its functions only queue a revalidation for the end of the request.
-vi.mock('../../src/base/optional-package.ts', async (original) => ({
-  ...(await original<typeof import('../../src/base/optional-package.ts')>()),
+vi.mock('../../../src/base/optional-package.ts', async (original) => ({
+  ...(await original<typeof import('../../../src/base/optional-package.ts')>()),
   checkPackage() {},
   requireOptional: (name: string, _feature: string, load: () => unknown) =>
     name === 'next' ? { revalidateTag() {}, revalidatePath() {} } : load(),

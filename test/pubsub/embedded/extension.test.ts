@@ -59,7 +59,7 @@ describe('retained values', () => {
   it.each([
     ['the last page', [reply(true, 'a'), reply(false, 'b')], 2],
     ['a page without news', [reply(true, 'a'), reply(true, 'a')], 2],
-    ['as many pages as this node can keep', [...'abcd'].map((topic) => reply(true, topic)), 3],
+    ['the pages for 3 MiB of values and 4 MiB of cleared topics', [...'abcdefgh'].map((it) => reply(true, it)), 7],
   ])('are requested until %s', async (_, replies, count) => {
     const { call, join } = setUp()
     for (const each of replies) call.mockResolvedValueOnce(each)
