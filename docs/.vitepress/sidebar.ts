@@ -153,7 +153,6 @@ export const sidebar: Section[] = [
       { text: 'Value conversions', link: '/reference/conversions' },
       { text: 'Elixir types', link: '/reference/elixir-types' },
       { text: 'Benchmarks', link: '/reference/benchmarks' },
-      { text: 'Breaking changes', link: '/reference/breaking-changes' },
       { text: 'Changelog', link: '/reference/changelog' },
       { text: 'API reference', link: '/api/' },
     ],
