@@ -2,7 +2,7 @@ import { TsunagiError } from '../base/errors.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
 import { type Atom, tuple } from '../erlang/term/index.ts'
-import type { CallerChannel, TrackedCall } from './caller/caller-channel.ts'
+import type { Attempt, CallerChannel } from './caller/caller-channel.ts'
 import { OutlierDetector } from './caller/outliers.ts'
 import { CallStats } from './protocol/call-stats.ts'
 import { IdMap } from './protocol/id-map.ts'
@@ -24,7 +24,7 @@ export class CallChannel implements NodeService, CallerChannel {
   readonly outliers: OutlierDetector
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
-  readonly #attempts = new IdMap<TrackedCall>()
+  readonly #attempts = new IdMap<Attempt>()
   #lastId = 0
   callsToDrain = 0
   isLeaving = false
@@ -70,9 +70,10 @@ export class CallChannel implements NodeService, CallerChannel {
     return this.#server.serve(service, handler)
   }
 
-  track(call: TrackedCall, id = ++this.#lastId): number {
-    this.#attempts.add(id, call)
-    return id
+  track(node: Atom, call: Attempt['call']): Attempt {
+    const attempt = { id: ++this.#lastId, node, call }
+    this.#attempts.add(attempt.id, attempt)
+    return attempt
   }
 
   untrack(id: number): void {
@@ -87,7 +88,8 @@ export class CallChannel implements NodeService, CallerChannel {
   down(peer: Atom): void {
     this.#server.down(peer)
     this.outliers.down(peer)
-    for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()
+    for (const { value: attempt } of this.#attempts.entries())
+      if (attempt.node === peer) attempt.call.disconnected(attempt)
   }
 
   /** The `module.method` of each served call whose code or cleanup is running. */
@@ -108,8 +110,8 @@ export class CallChannel implements NodeService, CallerChannel {
   close(): void {
     this.#isClosed = true
     this.#server.close()
-    for (const { value: call } of this.#attempts.entries()) {
-      call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.core.self.name} is closed`))
+    for (const { value: attempt } of this.#attempts.entries()) {
+      attempt.call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.core.self.name} is closed`))
     }
   }
 
@@ -132,8 +134,8 @@ export class CallChannel implements NodeService, CallerChannel {
     if (kind === wire.ASK_TIME) return this.transport.notify(node, [wire.TIME, this.core.options.clock.now()])
     if (kind === wire.TIME) return this.#server.receiveTime(node, id)
 
-    const call = this.#attempts.get(id)
-    if (call?.node === node) call.receive(message, bytes)
+    const attempt = this.#attempts.get(id)
+    if (attempt?.node === node) attempt.call.receive(attempt, message, bytes)
   }
 
   /** Fails the one call whose message has exceeded this node's limits. */
@@ -147,14 +149,14 @@ export class CallChannel implements NodeService, CallerChannel {
       return this.#server.find(node, id)?.uploads?.fail(new TsunagiError('ERR_LIMIT', explain('an uploaded item')))
     }
 
-    const call = this.#attempts.get(id)
-    if (call?.node === node) call.fail(new TsunagiError('ERR_LIMIT', explain(`a reply from ${node.name}`)))
+    const attempt = this.#attempts.get(id)
+    if (attempt?.node === node) attempt.call.fail(new TsunagiError('ERR_LIMIT', explain(`a reply from ${node.name}`)))
   }
 
   /** Handles a `closed` message: the attempts after `lastId` did not run. */
   #refuseAfter(node: Atom, lastId: number): void {
-    for (const { id, value: call } of this.#attempts.entries()) {
-      if (id > lastId && call.node === node) call.receive([wire.REFUSED, id, wire.UNAVAILABLE], 0)
+    for (const { id, value: attempt } of this.#attempts.entries()) {
+      if (id > lastId && attempt.node === node) attempt.call.receive(attempt, [wire.REFUSED, id, wire.UNAVAILABLE], 0)
     }
   }
 }

@@ -2,7 +2,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import type { CallRouter } from '../../calls/caller/call-attempts.ts'
 import { asIterable } from '../../calls/caller/call-promise.ts'
-import { CALL_OPTIONS, type CallSettings, resolveCallSettings } from '../../calls/caller/call-settings.ts'
+import { CALL_OPTIONS, type Callee, type CallSettings, resolveCallSettings } from '../../calls/caller/call-settings.ts'
 import { TypedCall } from '../../calls/caller/outgoing.ts'
 import type { CallChannel } from '../../calls/channel.ts'
 import { UNAVAILABLE } from '../../calls/protocol/wire.ts'
@@ -18,8 +18,11 @@ import type { CallOrigin, RoutedCall } from './router.ts'
 const DEFAULT_TIMEOUT_MS = 15_000
 export const DEFAULT_CALL_SETTINGS = resolveActorOptions({})
 
-/** A call to an actor, from the caller's side. */
-export class ActorCall extends TypedCall implements RoutedCall {
+/** The router's record of a call to an actor. */
+export class ActorCall implements RoutedCall, Callee {
+  readonly call: TypedCall<ActorCall>
+  readonly module: string
+  readonly method: string
   readonly address: string
   readonly origin: CallOrigin | undefined
   turn: Turn | undefined = undefined
@@ -39,24 +42,31 @@ export class ActorCall extends TypedCall implements RoutedCall {
     settings: CallSettings,
     origin?: CallOrigin,
   ) {
-    super(channel, router, className, method, args, settings)
+    this.module = className
+    this.method = method
     this.address = address
     this.origin = origin
     this.mayHaveRun = origin?.isRepeated === true
     this.#router = router
+    this.call = new TypedCall<ActorCall>(channel, router, this, args, settings)
   }
 
   attempt(host: string, header: Term): void {
     const node = atom(host)
-    if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
+    if (!this.call.sendTo(node, { service: ACTOR_SERVICE, target: header }))
+      this.#router.refused(this, node, UNAVAILABLE)
   }
 
-  override get kind(): 'actor' | undefined {
+  get kind(): 'actor' | undefined {
     return this.method === SYNC_METHOD ? undefined : 'actor'
   }
 
-  override get providerLabel(): string {
-    return `${this.label} of actor ${this.address}`
+  get isSettled(): boolean {
+    return this.call.isSettled
+  }
+
+  fail(error: unknown): void {
+    this.call.fail(error)
   }
 }
 
@@ -77,7 +87,7 @@ export function callActor(
     if (CONNECTION_METHODS.has(method)) {
       throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${className} has no method ${method}`)
     }
-    return new ActorCall(channel, router, className, address, method, args, settings, origin).start()
+    return new ActorCall(channel, router, className, address, method, args, settings, origin).call.start()
   } catch (error) {
     return asIterable(Promise.reject(error))
   }

@@ -31,7 +31,11 @@ export interface ProviderPool {
 /** A call that any provider in a pool can answer. */
 export interface BalancedCall {
   readonly pool: ProviderPool
-  readonly target: RpcTarget
+  readonly call: {
+    readonly target: RpcTarget
+    fail(error: unknown): void
+    restoreError?(description: Term): unknown
+  }
   readonly isIdempotent: boolean
   /** Identifies the method, if it may return a stream. */
   readonly methodKey?: string | undefined
@@ -43,8 +47,6 @@ export interface BalancedCall {
   reruns: number
   /** Sends the call to a connected node. Earlier attempts keep running, and the first reply wins. */
   attempt(node: Atom): void
-  fail(error: unknown): void
-  restoreError?(description: Term): unknown
 }
 
 /** What this node knows about a provider that it has called recently. */
@@ -78,39 +80,40 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     this.#core = core
   }
 
-  dispatch(call: BalancedCall): void {
-    if (this.#isClosed) return call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
+  dispatch(routed: BalancedCall): void {
+    if (this.#isClosed)
+      return routed.call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
     if (!this.#isWatching) this.#core.health.watch(() => this.#check())
     this.#isWatching = true
 
-    const node = this.#choose(call)
-    if (node !== undefined) return this.#send(call, node)
+    const node = this.#choose(routed)
+    if (node !== undefined) return this.#send(routed, node)
 
-    const error = refusalError(call)
-    if (error !== undefined) return call.fail(error)
+    const error = refusalError(routed)
+    if (error !== undefined) return routed.call.fail(error)
     // A node that was unavailable may provide the module again later.
-    call.refusals = undefined
-    this.#waiting.add(call)
+    routed.refusals = undefined
+    this.#waiting.add(routed)
   }
 
-  refused(call: BalancedCall, node: Atom, reason: Term): void {
-    call.refusals ??= new Map()
-    call.isDisplaced ||= reason === UNAVAILABLE
+  refused(routed: BalancedCall, node: Atom, reason: Term): void {
+    routed.refusals ??= new Map()
+    routed.isDisplaced ||= reason === UNAVAILABLE
     // A provider that has misjudged the deadline has corrected its estimate by now.
-    if (reason !== EXPIRED) call.refusals.set(node, reason)
-    if (this.#nodesRunning(call).length === 0) this.dispatch(call)
+    if (reason !== EXPIRED) routed.refusals.set(node, reason)
+    if (this.#nodesRunning(routed).length === 0) this.dispatch(routed)
   }
 
-  lost(call: BalancedCall): void {
-    if (this.#nodesRunning(call).length > 0) return
-    if (call.isIdempotent && call.reruns++ < MAX_RERUNS) this.dispatch(call)
-    else call.fail(noConnection(call.target, undefined))
+  lost(routed: BalancedCall): void {
+    if (this.#nodesRunning(routed).length > 0) return
+    if (routed.isIdempotent && routed.reruns++ < MAX_RERUNS) this.dispatch(routed)
+    else routed.call.fail(noConnection(routed.call.target, undefined))
   }
 
-  released(call: BalancedCall, node: Atom, isAnswered: boolean): void {
+  released(routed: BalancedCall, node: Atom, isAnswered: boolean): void {
     const state = this.#states.get(node) as ProviderState
     state.inFlight--
-    if (call.isIdempotent) state.idempotentCalls.delete(call)
+    if (routed.isIdempotent) state.idempotentCalls.delete(routed)
     if (isAnswered) state.wasResponsive = true
     else this.#probe(node, state)
   }
@@ -125,30 +128,30 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     }
   }
 
-  settled(call: BalancedCall): void {
-    if (this.#waiting.size > 0) this.#waiting.delete(call)
+  settled(routed: BalancedCall): void {
+    if (this.#waiting.size > 0) this.#waiting.delete(routed)
   }
 
   lacksProvider({ pool }: BalancedCall): boolean {
     return pool.providers().length === 0
   }
 
-  timeoutError(call: BalancedCall, timeout: number): Error | undefined {
-    if (!this.#waiting.has(call)) return undefined
-    const { pool, reruns, target } = call
+  timeoutError(routed: BalancedCall, timeout: number): Error | undefined {
+    if (!this.#waiting.has(routed)) return undefined
+    const { pool, reruns } = routed
     const reason = atom(reruns === 0 ? 'no_provider' : 'timeout')
 
     const names = pool.providers().map(({ nodeAtom }) => nodeAtom.name)
     const why = names.length === 0 ? pool.explainAbsence() : `overloaded, leaving or unresponsive: ${names.join(', ')}`
     const failure = { code: 'ERR_TIMEOUT', class: 'error', reason } as const
-    return new RpcError(target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
+    return new RpcError(routed.call.target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
   }
 
   /** Dispatches the waiting calls again, because a provider may have become available. */
   wake(): void {
     const waiting = [...this.#waiting]
     this.#waiting.clear()
-    for (const call of waiting) this.dispatch(call)
+    for (const routed of waiting) this.dispatch(routed)
   }
 
   /** A selector's pool includes a node as soon as it connects. */
@@ -195,11 +198,11 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   }
 
   /** Only an idempotent call can have several attempts, so this is empty for other calls. */
-  #nodesRunning(call: BalancedCall): Atom[] {
-    return [...this.#states].filter(([, { idempotentCalls }]) => idempotentCalls.has(call)).map(([node]) => node)
+  #nodesRunning(routed: BalancedCall): Atom[] {
+    return [...this.#states].filter(([, { idempotentCalls }]) => idempotentCalls.has(routed)).map(([node]) => node)
   }
 
-  #send(call: BalancedCall, node: Atom): void {
+  #send(routed: BalancedCall, node: Atom): void {
     let state = this.#states.get(node)
     if (state === undefined) {
       state = { inFlight: 0, streams: new Map(), idempotentCalls: new Set(), wasResponsive: true, isProbed: false }
@@ -207,8 +210,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     }
 
     if (state.inFlight++ === 0) state.wasResponsive = true
-    if (call.isIdempotent) state.idempotentCalls.add(call)
-    call.attempt(node)
+    if (routed.isIdempotent) state.idempotentCalls.add(routed)
+    routed.attempt(node)
   }
 
   /** Returns whether any calls are left. */
@@ -216,7 +219,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     for (const [node, state] of this.#states) {
       if (state.inFlight === 0 && !state.isProbed) {
         if (state.streams.size === 0) this.#states.delete(node)
-      } else if (this.#core.health.isSuspect(node.name)) for (const call of state.idempotentCalls) this.#hedge(call)
+      } else if (this.#core.health.isSuspect(node.name)) for (const routed of state.idempotentCalls) this.#hedge(routed)
       else if (!state.wasResponsive) this.#probe(node, state)
       state.wasResponsive = false
     }
@@ -227,12 +230,12 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   }
 
   /** Starts another attempt if all nodes that are running a call are suspect. */
-  #hedge(call: BalancedCall): void {
-    const isStalled = this.#nodesRunning(call).every(({ name }) => this.#core.health.isSuspect(name))
-    const node = isStalled && call.reruns < MAX_RERUNS ? this.#choose(call) : undefined
+  #hedge(routed: BalancedCall): void {
+    const isStalled = this.#nodesRunning(routed).every(({ name }) => this.#core.health.isSuspect(name))
+    const node = isStalled && routed.reruns < MAX_RERUNS ? this.#choose(routed) : undefined
     if (node === undefined) return
-    call.reruns++
-    this.#send(call, node)
+    routed.reruns++
+    this.#send(routed, node)
   }
 
   #probe(node: Atom, state: ProviderState): void {
@@ -258,18 +261,18 @@ function loadAfterRefusal(load: number, reason: Term): number {
 }
 
 /** The error for a call that every available provider has refused. Undefined if waiting may help. */
-function refusalError(call: BalancedCall): unknown {
-  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE && !isBusy(reason))
+function refusalError(routed: BalancedCall): unknown {
+  const refusals = [...(routed.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE && !isBusy(reason))
   const find = (kind: Atom) => refusals.find(([, reason]) => (isTuple(reason) ? reason[0] : reason) === kind)
   // An overloaded provider might have accepted the call, and a schema says more than a provider that lacks the method.
   const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []
-  if (node === undefined || (reason === OVERLOADED && call.isDisplaced)) return undefined
+  if (node === undefined || (reason === OVERLOADED && routed.isDisplaced)) return undefined
 
-  const target = { ...call.target, node: node.name }
+  const target = { ...routed.call.target, node: node.name }
   const [kind, detail, message] = isTuple(reason) ? reason : [reason]
   if (kind === UNDEF) return undefinedFunction(target, [])
   if (kind === DECLINED) return new TsunagiError(detail as ErrorCode, String(message))
-  if (kind === INVALID) return call.restoreError?.(detail) ?? refused(target, kind)
+  if (kind === INVALID) return routed.call.restoreError?.(detail) ?? refused(target, kind)
   if (kind !== OVERLOADED) return refused(target, reason)
   const failure = { code: 'ERR_OVERLOADED', class: 'error', reason } as const
   return new RpcError(target, failure, 'was refused: every provider that could take it is overloaded')

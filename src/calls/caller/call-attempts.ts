@@ -3,17 +3,20 @@
 //
 // Invariants:
 //
-// - At most one attempt is *current*, and only its replies reach `receive`. `node` is set exactly while there is one.
+// - At most one attempt is *current*, and only its messages count.
 // - An earlier attempt continues until the call settles. It becomes current again if its node opens a stream, or if the
 //   call is idempotent and its node replies or disconnects.
 // - The channel tracks every attempt until it finishes or is canceled.
 // - The router hears once that an attempt is `released`. For a stream, that is when it opens rather than when it closes.
 import type { Atom, Term } from '../../erlang/term/index.ts'
-import { CallScope } from '../protocol/call-scope.ts'
-import { CANCEL, KIND_FIELD, STREAM, type WireMessage } from '../protocol/wire.ts'
-import type { CallerChannel, TrackedCall } from './caller-channel.ts'
+import type { CallTransport } from '../protocol/transport.ts'
+import { CANCEL } from '../protocol/wire.ts'
+import type { Attempt, CallerChannel } from './caller-channel.ts'
 
-/** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
+/**
+ * Decides where a call goes, and what happens when an attempt fails. Its methods must not throw.
+ * `Call` is the router's own record of a call.
+ */
 export interface CallRouter<Call> {
   /** Sends a new call to a node, now or later. */
   dispatch(call: Call): void
@@ -33,98 +36,75 @@ export interface CallRouter<Call> {
   timeoutError?(call: Call, timeout: number): Error | undefined
 }
 
-/** The side of a `TypedCall` that tracks attempts. It is a base class, so that a call allocates no second object. */
-export abstract class CallAttempts extends CallScope implements TrackedCall {
-  /** Whether the outcome of any attempt will do. Otherwise only the current attempt counts. */
-  isIdempotent = false
-  /** The node that is handling the current attempt, or sending the stream. */
-  node: Atom | undefined = undefined
+type AttemptChannel = Pick<CallerChannel, 'track' | 'untrack'> & { readonly transport: Pick<CallTransport, 'notify'> }
+
+/** The attempts of one call. */
+export class CallAttempts<Call> {
+  current: Attempt | undefined = undefined
   /** The node of the latest attempt, even if that attempt has ended. */
   lastNode: Atom | undefined = undefined
-  protected readonly channel: CallerChannel
-  protected readonly router: CallRouter<CallAttempts>
-  #id = 0
-  /** The nodes of earlier attempts that are still running, by id. */
-  #earlierAttempts: Map<number, Atom> | undefined
+  readonly #channel: AttemptChannel
+  readonly #router: CallRouter<Call>
+  readonly #routed: Call
+  #earlier: Set<Attempt> | undefined
   #isStream = false
 
-  constructor(channel: CallerChannel, router: CallRouter<never>) {
-    super()
-    this.channel = channel
-    this.router = router as CallRouter<CallAttempts>
+  constructor(channel: AttemptChannel, router: CallRouter<Call>, routed: Call) {
+    this.#channel = channel
+    this.#router = router
+    this.#routed = routed
   }
 
-  abstract receive(message: WireMessage, bytes: number): void
-  abstract disconnected(): void
-  abstract fail(error: unknown): void
-
-  /** Identifies the current attempt in messages. */
-  protected get attemptId(): number {
-    return this.#id
+  /** Starts an attempt, whose messages go to `call`, and lets the previous one continue. */
+  begin(node: Atom, call: Attempt['call']): Attempt {
+    const attempt = this.#channel.track(node, call)
+    this.#makeCurrent(attempt)
+    return attempt
   }
 
-  /** Makes an attempt the current one, and lets the previous one continue. Without `id`, the attempt is new. */
-  protected beginAttempt(node: Atom, id?: number): void {
-    this.#setAttemptAside()
-    this.node = node
-    this.lastNode = node
-    this.#id = this.channel.track(this, id)
+  /** Whether an attempt's message counts. @param mayResume whether an earlier attempt becomes the current one again */
+  accepts(attempt: Attempt, mayResume: boolean): boolean {
+    if (attempt === this.current) return true
+    if (!mayResume || this.#earlier?.delete(attempt) !== true) return false
+    this.#makeCurrent(attempt)
+    return true
   }
 
-  protected override startStreaming(stream: object): void {
+  /** Keeps the current attempt for the stream that it has opened. */
+  keepForStream({ node }: Attempt): void {
     this.#isStream = true
-    super.startStreaming(stream)
+    this.#router.released?.(this.#routed, node, true)
   }
 
-  /** Ends the current attempt, and returns its node. */
-  protected endAttempt(isAnswered: boolean): Atom {
-    const node = this.node as Atom
-    this.node = undefined
-    this.channel.untrack(this.#id)
-    if (!this.#isStream) this.router.released?.(this, node, isAnswered)
-    return node
+  /** Ends the current attempt. */
+  end({ id, node }: Attempt, isAnswered: boolean): void {
+    this.current = undefined
+    this.#channel.untrack(id)
+    if (!this.#isStream) this.#router.released?.(this.#routed, node, isAnswered)
   }
 
   /** Ends the current attempt, if there is one, and tells its node. */
-  protected cancelAttempt(hasFailed: boolean): void {
-    if (this.node === undefined) return
-    this.channel.transport.notify(this.node, [CANCEL, this.#id, hasFailed])
-    this.endAttempt(false)
+  cancelCurrent(hasFailed: boolean): void {
+    const { current } = this
+    if (current === undefined) return
+    this.#channel.transport.notify(current.node, [CANCEL, current.id, hasFailed])
+    this.end(current, false)
   }
 
-  protected cancelEarlierAttempts(): void {
-    if (this.#earlierAttempts === undefined) return
-    for (const [id, node] of this.#earlierAttempts) {
-      this.channel.transport.notify(node, [CANCEL, id])
-      this.channel.untrack(id)
-      this.router.released?.(this, node, false)
+  cancelEarlier(): void {
+    const earlier = this.#earlier
+    if (earlier === undefined) return
+    this.#earlier = undefined
+    for (const { id, node } of earlier) {
+      this.#channel.transport.notify(node, [CANCEL, id])
+      this.#channel.untrack(id)
+      this.#router.released?.(this.#routed, node, false)
     }
   }
 
-  #setAttemptAside(): void {
-    const { node } = this
-    if (node === undefined) return
-    const id = this.#id
-    this.node = undefined
-    this.#earlierAttempts = (this.#earlierAttempts ?? new Map()).set(id, node)
-
-    const attempt: TrackedCall = {
-      node,
-      // A later attempt cannot be given the stream that this one has opened.
-      receive: (reply) =>
-        (this.isIdempotent || reply[KIND_FIELD] === STREAM) && this.#switchTo(id, node).receive(reply, 0),
-      disconnected: () => this.isIdempotent && this.#switchTo(id, node).disconnected(),
-      fail: (error) => this.fail(error),
-    }
-    this.channel.untrack(id)
-    this.channel.track(attempt, id)
-  }
-
-  /** Makes an earlier attempt the current one. */
-  #switchTo(id: number, node: Atom): this {
-    this.#earlierAttempts?.delete(id)
-    this.channel.untrack(id)
-    this.beginAttempt(node, id)
-    return this
+  #makeCurrent(attempt: Attempt): void {
+    if (this.current !== undefined) this.#earlier = (this.#earlier ?? new Set<Attempt>()).add(this.current)
+    this.current = attempt
+    this.lastNode = attempt.node
   }
 }

@@ -55,6 +55,23 @@ export interface CallSettings {
   readonly inherited?: InheritedDeadline | undefined
 }
 
+/** What a call goes to. */
+export interface Callee {
+  /** The module or the actor class. */
+  readonly module: string
+  readonly method: string
+  /** The kind under which the response time is recorded, or undefined if Tsunagi makes the call on its own behalf. */
+  readonly kind: 'module' | 'actor' | undefined
+  /** The address of the actor, if one is called. */
+  readonly address?: string
+  /** The only node that may take the call, if the caller has chosen one. */
+  readonly pinnedNode?: string | undefined
+  /** Identifies the method for balancing, if the call has a choice of providers. */
+  readonly methodKey?: string
+  /** Whether the outcome of any attempt will do. Otherwise only the latest attempt counts. */
+  readonly isIdempotent?: boolean
+}
+
 /** The call that a proxy's interceptors see. */
 export interface OwningCall extends ProxyCall {
   /** Closes the stream that `result` may resolve to, unless the interceptors pass it on. */

@@ -5,13 +5,17 @@ import type { CallTransport } from '../protocol/transport.ts'
 import type { WireMessage } from '../protocol/wire.ts'
 import type { OutlierDetector } from './outliers.ts'
 
-/** An outgoing call that is waiting for replies. */
-export interface TrackedCall {
+/** One sending of a call, which is waiting for replies. */
+export interface Attempt {
+  /** Identifies the attempt in messages. */
+  readonly id: number
   /** The node that the replies must come from. */
-  readonly node: Atom | undefined
-  receive(message: WireMessage, bytes: number): void
-  disconnected(): void
-  fail(error: unknown): void
+  readonly node: Atom
+  readonly call: {
+    receive(attempt: Attempt, message: WireMessage, bytes: number): void
+    disconnected(attempt: Attempt): void
+    fail(error: unknown): void
+  }
 }
 
 /** The half of a node's `CallChannel` that outgoing calls use. */
@@ -24,7 +28,7 @@ export interface CallerChannel {
   readonly isClosed: boolean
   /** The number of unsettled calls that were made before the node started leaving. Each call counts itself. */
   callsToDrain: number
-  /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
-  track(call: TrackedCall, id?: number): number
+  /** Makes an attempt with a new id, whose replies go to `call`. */
+  track(node: Atom, call: Attempt['call']): Attempt
   untrack(id: number): void
 }

@@ -6,7 +6,7 @@ import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import { reportCleanupFailure } from '../context/cleanup-failures.ts'
 import type { CallInfo, CallMeta, Interceptor, ServedCall } from '../context/current-call.ts'
 import { currentContext, keepContext, remainingMsOf } from '../context/current-call.ts'
-import { type CallEnd, CallScope, type Failure } from '../protocol/call-scope.ts'
+import { type CallEnd, CallScope, cancelWhenAbandoned, type Failure, type StreamOwner } from '../protocol/call-scope.ts'
 import { noteCallFailure } from '../protocol/errors.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from '../protocol/wire.ts'
 import { isConsumed, isNodeStream } from '../streams/source-guards.ts'
@@ -78,12 +78,13 @@ const wrappedCalls = new Map<InterceptedCall, unknown>()
  * A call that has an interceptor, or inherits from an outer call. Its scope encloses the calls that it sends, which do
  * the accounting. It owns the streams that `next` has resolved to, the unsent uploads and the links of its `signal`.
  */
-class InterceptedCall extends CallScope implements OwningCall {
+class InterceptedCall implements OwningCall, StreamOwner {
   readonly module: string
   readonly actorId: string | undefined
   readonly method: string
   args: readonly unknown[]
   readonly #target: ProxyMethod
+  readonly #scope = new CallScope()
   /** Private, so that logging the call does not show it. */
   #meta: CallMeta
   /** The signals besides those in the arguments. */
@@ -114,7 +115,6 @@ class InterceptedCall extends CallScope implements OwningCall {
   #isOpaque = false
 
   constructor(target: ProxyMethod, args: readonly unknown[]) {
-    super()
     this.module = target.module
     this.actorId = target.actorId
     this.method = target.method
@@ -160,6 +160,10 @@ class InterceptedCall extends CallScope implements OwningCall {
     this.#outer = undefined
   }
 
+  get hasEnded(): boolean {
+    return this.#scope.hasEnded
+  }
+
   get #now(): number {
     return this.#target.core.options.clock.now()
   }
@@ -176,7 +180,7 @@ class InterceptedCall extends CallScope implements OwningCall {
       )
       return isAsyncIterable(result) ? this.#stream(result) : result
     } finally {
-      if (this.scopeState === 'running') this.finish(ENDED)
+      if (this.#scope.state === 'running') this.finish(ENDED)
     }
   }
 
@@ -205,7 +209,7 @@ class InterceptedCall extends CallScope implements OwningCall {
     if (result instanceof CallIterator && result.scope?.interrupt !== undefined) {
       // The result comes straight from a provider, so nothing can be reading the other streams.
       this.#streams?.forEach(closeUnread)
-      this.startStreaming()
+      this.#scope.startStreaming()
       result.scope.onEnd(finish)
       return result
     }
@@ -214,7 +218,8 @@ class InterceptedCall extends CallScope implements OwningCall {
       stream = new CallIterator(this.#follow(this.#logCleanupFailure(openSource(result))), this)
     } else if (isNodeStream(result)) result.once('close', finish)
     else this.#isOpaque = true
-    this.startStreaming(stream)
+    this.#scope.startStreaming()
+    cancelWhenAbandoned(stream, this)
     return stream
   }
 
@@ -319,8 +324,17 @@ class InterceptedCall extends CallScope implements OwningCall {
     return controller.signal
   }
 
-  protected ended(): void {
-    if (this.#isOpaque) return
+  onEnd(cleanup: () => unknown): void {
+    this.#scope.onEnd(cleanup)
+  }
+
+  finish(end: CallEnd): void {
+    if (!this.#scope.end(end)) return
+    if (!this.#isOpaque) this.#closeStreams()
+    this.#scope.cleanUp()
+  }
+
+  #closeStreams(): void {
     this.#streams?.forEach(closeUnread)
     this.#streams = undefined
     if (this.#uploads !== undefined) for (const [upload, isSent] of this.#uploads) if (!isSent) discardResult(upload)

@@ -24,11 +24,11 @@ export function isUpload(arg: unknown, types: TypeRegistry): arg is AsyncIterabl
 }
 
 /** The call that the uploads belong to. */
-interface UploadOwner {
+export interface UploadOwner {
   /** Data has been sent or read. */
-  progressed(): void
+  uploadProgressed(): void
   /** A source has failed, or an item could not be sent. */
-  failed(error: unknown): void
+  uploadFailed(error: unknown): void
 }
 
 /** The uploads of one call. Its owner must close it, however the call ends. */
@@ -109,7 +109,7 @@ export class OutgoingUploads {
         return this.#transport.whenWritable(node)
       },
       end: (failure) => {
-        if (failure !== undefined) return this.#owner.failed(failure.error)
+        if (failure !== undefined) return this.#owner.uploadFailed(failure.error)
         if (this.#reader !== undefined) this.#transport.notify(this.#reader.node, [UPLOADED, this.#reader.id, index])
       },
     }
@@ -123,7 +123,7 @@ export class OutgoingUploads {
   }
 
   #progressed(): void {
-    this.#owner.progressed()
+    this.#owner.uploadProgressed()
     for (const uploads of this.#upstream) uploads.progressed()
   }
 }

@@ -19,8 +19,8 @@
 //   closed     The node holds no reference to
 //              the call.
 //
-// Most calls pass through `closing` synchronously. `TypedCall` is the caller's scope, and `ProviderScope` the provider's.
-// A proxy's interceptors may send any number of calls, so they have a scope around those: `InterceptedCall`.
+// Most calls pass through `closing` synchronously. A proxy's interceptors may send any number of calls, so they have a
+// third scope, around those calls.
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { nextTurn } from '../../base/turn.ts'
 import type { CallOutcome } from '../../erlang/process/response-times.ts'
@@ -41,23 +41,41 @@ export interface CallEnd {
 export const SUCCEEDED: CallEnd = { outcome: 'ok' }
 export const CANCELED: CallEnd = { outcome: 'canceled' }
 
-/**
- * The fallback for a stream that the application has abandoned. A scope can lead back to its stream through a signal or
- * an argument, so a strong reference here would keep both alive forever.
- */
-const abandonedStreams = new FinalizationRegistry<WeakRef<CallScope>>((scope) => scope.deref()?.finish(CANCELED))
+export type CallState = 'running' | 'streaming' | 'closing' | 'closed'
 
-/** The lifetime of a call on one side. */
-export abstract class CallScope {
-  #state: 'running' | 'streaming' | 'closing' | 'closed' = 'running'
+/** The call that a stream belongs to, on the side that reads it. */
+export interface StreamOwner {
+  readonly hasEnded: boolean
+  onEnd(cleanup: () => unknown): void
+  finish(end: CallEnd): void
+  /** Defined if the stream comes straight from a provider. Cancels the stream, and fails further reads. */
+  interrupt?(): void
+}
+
+/** A call can lead back to its stream through a signal or an argument, so a strong reference would keep both alive. */
+const abandonedStreams = new FinalizationRegistry<WeakRef<StreamOwner>>((call) => call.deref()?.finish(CANCELED))
+
+/** Cancels a call if its stream is garbage collected. The call must not reference the stream. */
+export function cancelWhenAbandoned(stream: object, call: StreamOwner): void {
+  // Weak references are costly for the garbage collector, and a short stream arrives whole within this turn.
+  nextTurn(() => call.hasEnded || abandonedStreams.register(stream, new WeakRef(call)))
+}
+
+/** The state of a call on one side, and the resources that are released when it ends. */
+export class CallScope {
+  #state: CallState = 'running'
   #cleanups: ((end: CallEnd) => unknown)[] | undefined
   /** Set from `closing` on. */
   #end: CallEnd | undefined
-  /** The number of things that `closing` waits for. The first is `finish` itself. */
+  /** The number of things that `closing` waits for. The first is `cleanUp`. */
   #holds = 1
+  readonly #onClosed: (() => void) | undefined
 
-  /** Interceptors get the scope as `call`, and may have added properties with short names such as `state`. */
-  get scopeState(): 'running' | 'streaming' | 'closing' | 'closed' {
+  constructor(onClosed?: () => void) {
+    this.#onClosed = onClosed
+  }
+
+  get state(): CallState {
     return this.#state
   }
 
@@ -81,43 +99,36 @@ export abstract class CallScope {
     void cleaning.then(() => this.dropHold())
   }
 
-  /** Ends the call. The first outcome wins, and later ones are ignored. */
-  finish(end: CallEnd): void {
-    if (this.hasEnded) return
-    const cleanups = this.#cleanups
-    const wasStreaming = this.#state === 'streaming'
+  startStreaming(): void {
+    this.#state = 'streaming'
+  }
+
+  /**
+   * Makes the outcome final. The first outcome wins, so this returns false if the call has already ended. Otherwise the
+   * owner reports the outcome, and then calls `cleanUp`.
+   */
+  end(end: CallEnd): boolean {
+    if (this.#end !== undefined) return false
     this.#state = 'closing'
     this.#end = end
-    this.#cleanups = undefined
+    return true
+  }
 
-    this.ended(end, wasStreaming)
+  cleanUp(): void {
+    const cleanups = this.#cleanups
+    this.#cleanups = undefined
     if (cleanups !== undefined) for (const cleanup of cleanups) this.onEnd(cleanup)
     this.dropHold()
   }
 
-  /** Defined if the scope's stream comes straight from a provider. Cancels the stream, and fails further reads. */
-  interrupt?(): void
-
-  /** @param stream what the application reads. The scope must not reference it, or it could never be collected. */
-  protected startStreaming(stream?: object): void {
-    this.#state = 'streaming'
-    // Weak references are costly for the garbage collector, and a short stream arrives whole within this turn.
-    if (stream !== undefined) nextTurn(() => this.hasEnded || abandonedStreams.register(stream, new WeakRef(this)))
-  }
-
   /** Keeps the scope from closing until the matching `dropHold`. */
-  protected addHold(): void {
+  addHold(): void {
     this.#holds++
   }
 
-  protected dropHold(): void {
+  dropHold(): void {
     if (--this.#holds > 0 || this.#state === 'closed') return
     this.#state = 'closed'
-    this.closed?.()
+    this.#onClosed?.()
   }
-
-  /** Runs once, on entering `closing` and before the cleanups. */
-  protected abstract ended(end: CallEnd, wasStreaming: boolean): void
-  /** Runs once, on entering `closed`. */
-  protected closed?(): void
 }

@@ -4,7 +4,7 @@ import { nextTurn } from '../../base/turn.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { reportCleanupFailure } from '../context/cleanup-failures.ts'
 import type { CallMeta, ServedCall } from '../context/current-call.ts'
-import { CANCELED, type CallEnd, CallScope, type Failure } from '../protocol/call-scope.ts'
+import { CANCELED, type CallEnd, CallScope, type CallState, type Failure } from '../protocol/call-scope.ts'
 import type { MethodStats } from '../protocol/call-stats.ts'
 import { isRegisteredError } from '../protocol/errors.ts'
 import type { SourceReader } from '../streams/streams.ts'
@@ -15,7 +15,7 @@ import type { ServedCalls, ServedEntry } from './served-calls.ts'
  * A call on its provider, whichever protocol it has arrived by; see `protocol/call-scope.ts`. Interceptors get this object and
  * may log it, so `meta` and the node's internals are private fields.
  */
-export abstract class ProviderScope extends CallScope implements ServedCall {
+export abstract class ProviderScope implements ServedCall {
   abstract readonly caller: string
   /** Empty until the method runs. */
   abstract readonly module: string
@@ -37,6 +37,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   /** When the method started. Set only while the node measures the durations of its handlers. */
   protected ranAt: number | undefined = undefined
   readonly #served: ServedCalls
+  readonly #scope = new CallScope(() => this.#closed())
   readonly #entry: ServedEntry
   #meta: CallMeta | undefined
   #ticket: Ticket | undefined
@@ -45,13 +46,12 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   #hasReturned = false
 
   constructor(served: ServedCalls, args: readonly unknown[], now: number, meta?: CallMeta) {
-    super()
     this.#served = served
     this.#entry = served.add(this)
     this.args = args
     this.arrivedAt = now
     this.#meta = meta
-    this.addHold()
+    this.#scope.addHold()
   }
 
   protected get served(): ServedCalls {
@@ -106,9 +106,23 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     this.finish(end)
   }
 
-  override finish(end: CallEnd): void {
-    if (this.hasEnded) return
-    super.finish(end)
+  get scopeState(): CallState {
+    return this.#scope.state
+  }
+
+  get hasEnded(): boolean {
+    return this.#scope.hasEnded
+  }
+
+  onEnd(cleanup: (end: CallEnd) => unknown): void {
+    this.#scope.onEnd(cleanup)
+  }
+
+  finish(end: CallEnd): void {
+    if (!this.#scope.end(end)) return
+    this.#account(end)
+    if (this.#hasReturned) this.finished?.()
+    this.#scope.cleanUp()
     if (this.scopeState === 'closed') return
     this.#served.watchClosing(this.#entry)
     if (this.isCanceled || end.outcome === 'ok') return
@@ -122,8 +136,8 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     })
   }
 
-  protected override startStreaming(): void {
-    super.startStreaming()
+  protected startStreaming(): void {
+    this.#scope.startStreaming()
     this.#ticket?.limiter.markStream(this.#ticket)
   }
 
@@ -137,18 +151,13 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     if (this.#hasReturned) return
     this.#hasReturned = true
     if (this.hasEnded) this.finished?.()
-    this.dropHold()
+    this.#scope.dropHold()
   }
 
   /** Classifies an error that the call ends with. */
   protected endWith(description: Term, failure?: Failure): CallEnd {
     const isExpected = this.hasValidArgs === false || isRegisteredError(description)
     return { outcome: isExpected ? 'expected' : 'error', description, failure }
-  }
-
-  protected ended(end: CallEnd): void {
-    this.#account(end)
-    if (this.#hasReturned) this.finished?.()
   }
 
   /** The one place where a provider's metrics and problem reports learn about a call. Every call is timed. */
@@ -172,7 +181,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   /** Runs once, when `isFinished` becomes true. Only cleanups may still be running. */
   protected finished?(): void
 
-  protected override closed(): void {
+  #closed(): void {
     this.#served.remove(this.#entry)
     this.freeSlot()
   }

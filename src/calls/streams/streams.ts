@@ -3,7 +3,7 @@ import { types as nodeTypes } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { abortable } from '../../base/wait.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import type { CallScope } from '../protocol/call-scope.ts'
+import type { StreamOwner } from '../protocol/call-scope.ts'
 import { withPlainInstances } from '../protocol/call-values.ts'
 import { decodeValue, encodeValue } from '../protocol/wire.ts'
 import * as guards from './source-guards.ts'
@@ -153,14 +153,14 @@ export function toIterable(reader: SourceReader): CallIterator {
 /** An iterator that a call gives to the application. */
 export class CallIterator implements AsyncIterableIterator<unknown> {
   readonly #reader: SourceReader
-  readonly #scope: CallScope | undefined
+  readonly #scope: StreamOwner | undefined
   /** Whether it has been read or closed. */
   isUsed = false
   /** Whether it has no rest for a call to take over, because it is exhausted, is closed or belongs to another call. */
   #isSpent = false
 
   /** @param scope the caller's scope, if this is the result of a proxy's method */
-  constructor(reader: SourceReader, scope?: CallScope) {
+  constructor(reader: SourceReader, scope?: StreamOwner) {
     this.#reader = reader
     this.#scope = scope
   }
@@ -169,7 +169,7 @@ export class CallIterator implements AsyncIterableIterator<unknown> {
     return this.#reader
   }
 
-  get scope(): CallScope | undefined {
+  get scope(): StreamOwner | undefined {
     return this.#scope
   }
 

@@ -42,8 +42,8 @@ interface TypedTarget {
   readonly module: string
   readonly method: string
   /** The address of the actor, if one was called. */
-  readonly address?: string
-  readonly delayReason: string | undefined
+  readonly address: string | undefined
+  readonly isExplained: boolean
 }
 
 /** Like {@link recordCallTimeout}, for a typed call. Its provider is reported only while the method as a whole is not. */
@@ -52,7 +52,7 @@ export function recordTypedTimeout(conditions: Conditions, call: TypedTarget, ti
   const isReported = recordCallTimeout(conditions, call.label, timeoutMs, peer, TIMED_OUT_CALLS, [module, method])
   if (peer === undefined) return
   // A host that has explained the delay reports the stuck actor itself.
-  if (isReported || call.delayReason !== undefined) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
+  if (isReported || call.isExplained) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
   else
     recordCallTimeout(conditions, call.providerLabel, timeoutMs, peer, TIMED_OUT_PROVIDER, [
       call.address ?? peer,
@@ -61,7 +61,7 @@ export function recordTypedTimeout(conditions: Conditions, call: TypedTarget, ti
 }
 
 /** Records that a typed call has got a reply. */
-export function clearTimeouts(conditions: Conditions, call: TypedTarget): void {
+export function clearTimeouts(conditions: Conditions, call: Pick<TypedTarget, 'label' | 'providerLabel'>): void {
   if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, call.label)
   if (conditions.has(TIMED_OUT_PROVIDER)) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
 }

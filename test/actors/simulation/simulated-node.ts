@@ -374,7 +374,7 @@ export class SimulatedNode implements CallingNode {
     })
   }
 
-  /** Stands in for `MessageCall`, which needs a real node: a failed message first fails its socket's later ones. */
+  /** Stands in for `startInSequence`, which needs a real node: a failed message first fails its socket's later ones. */
   #chain(call: SimulatedCall, sequence: MessageSequence): void {
     const previous = this.#lastMessages.get(sequence)
     this.#lastMessages.set(sequence, call)

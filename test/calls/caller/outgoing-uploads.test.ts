@@ -25,7 +25,7 @@ function numbers(count = Number.POSITIVE_INFINITY) {
 
 function upload(...args: unknown[]) {
   const transport = { send: vi.fn(), notify: vi.fn(), whenWritable: () => undefined }
-  const owner = { progressed: vi.fn(), failed: vi.fn() }
+  const owner = { uploadProgressed: vi.fn(), uploadFailed: vi.fn() }
   const uploads = new OutgoingUploads(args, transport as unknown as CallTransport, NO_TYPES, owner, WINDOW_BYTES)
   const pull = (...request: Term[]): Promise<void> => {
     uploads.pull(PROVIDER, CALL_ID, request)
@@ -50,7 +50,7 @@ it('counts an acknowledgment as progress, even if the source has no item ready',
   const { owner, pull, uploads } = upload(numbers(), source)
   expect(uploads.isWaitingForSource).toBe(false)
   await pull(1, 0)
-  expect([owner.progressed.mock.calls.length, uploads.isWaitingForSource]).toEqual([1, true])
+  expect([owner.uploadProgressed.mock.calls.length, uploads.isWaitingForSource]).toEqual([1, true])
 })
 
 describe('the end of a source', () => {
@@ -66,7 +66,7 @@ describe('the end of a source', () => {
     source.next.mockRejectedValue(error)
     const { owner, pull, transport } = upload(source)
     await pull(0, 0)
-    expect([owner.failed.mock.calls, transport.notify.mock.calls]).toEqual([[[error]], []])
+    expect([owner.uploadFailed.mock.calls, transport.notify.mock.calls]).toEqual([[[error]], []])
   })
 })
 
@@ -94,7 +94,7 @@ describe('a stream', () => {
 it('counts each item that it sends as progress', async () => {
   const { owner, pull } = upload(numbers(3))
   await pull(0, 0)
-  expect(owner.progressed).toHaveBeenCalledTimes(4)
+  expect(owner.uploadProgressed).toHaveBeenCalledTimes(4)
 })
 
 it('tells the provider what kind of source each upload is, and uploads no other argument', () => {

@@ -16,7 +16,7 @@ import type { GatewayLinks } from '../../runtime/environment.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { Gateway } from './gateway.ts'
 import { HostWatcher } from './host-watcher.ts'
-import { MessageCall, type MessageSequence } from './message-call.ts'
+import { type MessageSequence, startInSequence } from './message-call.ts'
 import type { AcceptedSocket } from './socket.ts'
 
 const PROCESS_NAME = atom('tsunagi_actor_connections')
@@ -135,8 +135,16 @@ export class ConnectionEndpoint implements GatewayLinks {
   #call(address: string, method: string, args: readonly unknown[], sequence?: MessageSequence): Promise<unknown> {
     const [className] = splitAddress(address)
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
-    const parts = [internalsOf(this.#node).calls, this.#client, className, address, method, args, settings] as const
-    return sequence === undefined ? new ActorCall(...parts).start() : new MessageCall(...parts).startIn(sequence)
+    const routed = new ActorCall(
+      internalsOf(this.#node).calls,
+      this.#client,
+      className,
+      address,
+      method,
+      args,
+      settings,
+    )
+    return sequence === undefined ? routed.call.start() : startInSequence(routed, sequence)
   }
 
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, Socket } from 'node:net'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { WebSocket, WebSocketServer } from 'ws'
-import { MessageCall } from '../../../../src/actors/caller/sockets/message-call.ts'
+import { ActorCall } from '../../../../src/actors/caller/actor-call.ts'
 import { rawSocketOf } from '../../../../src/actors/caller/sockets/outgoing-message.ts'
 import { AcceptedSocket } from '../../../../src/actors/caller/sockets/socket.ts'
 import { CLOSE } from '../../../../src/actors/protocol/connection-wire.ts'
@@ -59,13 +59,13 @@ describe("a socket's messages", () => {
     ada.say('a', 'count')
     await Promise.all([ada.next(), ada.next(), bob.next()])
 
-    using attempt = vi.spyOn(MessageCall.prototype, 'attempt')
+    using attempt = vi.spyOn(ActorCall.prototype, 'attempt')
     bob.say('wait')
     ada.say('b')
     bob.say('other')
     ada.say('c')
     await expect.poll(() => attempt.mock.contexts, EVENTUALLY).toHaveLength(4)
-    ;(attempt.mock.contexts[1] as MessageCall).timeOut()
+    ;(attempt.mock.contexts[1] as ActorCall).call.timeOut()
     ada.say('d')
 
     expect(await ada.closed).toMatchObject({ code: 1011 })
