@@ -1,6 +1,6 @@
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { type MemoryGauge, type MemoryUsage, processGauge } from './memory-gauge.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 
 const WARNING_THRESHOLD = 0.5
 /** Leaves headroom for garbage, for a failover, and for the table's map, which doubles in size when it grows. */

@@ -5,7 +5,7 @@ import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { isGuarded } from './admission.ts'
-import { VoterReplica } from './replication/raft/voter-replica.ts'
+import { Replica } from './replication/raft/replica.ts'
 
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */
@@ -13,12 +13,12 @@ const NO_LOG = { entries: 0, bytes: 0 }
 const MIN_COMPARED_BYTES = 256 * 1024
 
 /** Creates the replica that a store's options describe. @throws OptionError */
-export function createReplica(context: EngineContext, reader: ValueReader): VoterReplica {
+export function createReplica(context: EngineContext, reader: ValueReader): Replica {
   checkOptions(context)
   const { clock, host, options, wallClock } = context
   const { storeRequests, storeRequestBytes, storeLeases } = internalsOf(host).limits
   const { maxEntries, maxBytes } = options
-  return new VoterReplica({
+  return new Replica({
     self: host.name,
     client: `${host.name}#${randomBytes(8).toString('hex')}`,
     members: options.members,

@@ -45,7 +45,7 @@ import type { Configuration } from './replication/log/configuration.ts'
 import { CLEAR_MARKER } from './replication/log/log.ts'
 import type { ReplicaMessage, Request } from './replication/log/messages.ts'
 import { withoutSizeRecords } from './replication/log/size-records.ts'
-import type { VoterReplica } from './replication/raft/voter-replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 import { StandInRequests } from './stand-in-requests.ts'
 import { standInsOf } from './stand-ins.ts'
 import { warnIfClockStands } from './standing-clock.ts'
@@ -91,7 +91,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly description: string
   readonly needsQuorum: boolean
   readonly #context: EngineContext
-  readonly #replica: VoterReplica
+  readonly #replica: Replica
   readonly #founder: StoreFounder
   readonly #lifecycle: StoreLifecycle
   readonly #channel: PeerChannel
@@ -204,13 +204,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   get problem(): string | undefined {
-    const { options, split } = this.#replica
+    const { lineage, options } = this.#replica
     const isNeeded = !this.needsQuorum && options.cache === undefined && !this.hasCaughtUp
-    return split ?? (isNeeded ? this.#lifecycle.missing : undefined)
+    return lineage.split ?? (isNeeded ? this.#lifecycle.missing : undefined)
   }
 
   get failure(): StoreError | undefined {
-    const { split } = this.#replica
+    const { split } = this.#replica.lineage
     return split === undefined ? undefined : splitError(this.#context.name, split, this.#storage?.splitRemedy)
   }
 
@@ -229,7 +229,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   get hasData(): boolean {
     // A write can complete before this node's promotion, and its caller may then read synchronously.
-    return this.opening === undefined && this.#changes.isEmpty && (this.#replica.isCurrent || this.#replica.ready)
+    return (
+      this.opening === undefined &&
+      this.#changes.isEmpty &&
+      (this.#replica.status.isCurrent || this.#replica.status.ready)
+    )
   }
 
   get isCurrent(): boolean {
@@ -254,7 +258,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   /** The data may be another cluster's, or belongs to a history that the store has not continued. */
   get #isHidden(): boolean {
-    return this.#replica.holdReason !== undefined || this.#replica.split !== undefined
+    return this.#replica.lineage.holdReason !== undefined || this.#replica.lineage.split !== undefined
   }
 
   get #isClosed(): boolean {
@@ -322,13 +326,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   async raiseFence(floor: number): Promise<void> {
     await this.ready()
     const replica = this.#replica
-    if (replica.acceptsWrites) this.#handle(() => replica.raiseFence(floor))
+    if (replica.acceptsWrites) this.#handle(() => replica.election.raiseFence(floor))
     await this.ready()
   }
 
   status(): EngineStatus {
     const { leader, table, nodes } = this.#replica
-    const role = this.opening === undefined ? this.#replica.role : 'joining'
+    const role = this.opening === undefined ? this.#replica.status.role : 'joining'
     const isClosed = this.#isClosed
     return {
       role: isClosed ? 'closed' : role,
@@ -342,7 +346,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       bytes: table.bytes,
       missing: isClosed
         ? undefined
-        : (this.#lifecycle.missing ?? (this.opening ? undefined : this.#replica.absentLoader)),
+        : (this.#lifecycle.missing ?? (this.opening ? undefined : this.#replica.status.absentLoader?.message)),
       full: isClosed ? undefined : (this.#replica.full ?? this.#quota.full),
       excluded: Array.from(this.#channel.excluded, ([node, reason]) => ({ node, reason })),
     }
@@ -403,7 +407,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       this.#replica.resign()
       this.#standIns.update(now)
     })
-    return this.#waiters.until(() => !this.#replica.isHandingOver && !this.#standIns.awaitsHeir)
+    return this.#waiters.until(() => !this.#replica.status.isHandingOver && !this.#standIns.awaitsHeir)
   }
 
   /** Opens the directory, if any, once the node has found no incompatible peer, and its stand-in has closed. */
@@ -643,7 +647,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   #checkOpen(): void {
     if (this.#isClosed) throw this.#closedError()
-    if (this.#replica.split !== undefined) throw this.failure
+    if (this.#replica.lineage.split !== undefined) throw this.failure
   }
 
   #closedError(): TsunagiError {

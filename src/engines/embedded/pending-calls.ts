@@ -33,8 +33,8 @@ import {
   type Write,
 } from './replication/log/log.ts'
 import type { LeaseVerdict } from './replication/log/messages.ts'
+import type { Replica } from './replication/raft/replica.ts'
 import { keepExpiryMarkers } from './replication/replica/relative-writes.ts'
-import type { Replica } from './replication/replica/replica.ts'
 import { type RequestWaiter, RequestWaiters } from './request-waiters.ts'
 
 const DEFAULT_HOLD_MS = 30_000
@@ -344,7 +344,8 @@ export class PendingCalls {
 
   #timeoutError(timeout: number): Error {
     const { name } = this.#context
-    const { directoryProblem, diskRefusal, leader, missing } = this.#replica
+    const { diskRefusal, leader, status } = this.#replica
+    const { directoryProblem, missing } = status
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
     const stall = explainStall(timeout)

@@ -6,8 +6,8 @@ import type {
   ReplicaMessage,
   VoterReadIndexRequest,
 } from './replication/log/messages.ts'
-import type { IndexQuery } from './replication/replica/log-leader.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import type { IndexQuery } from './replication/raft/leader.ts'
+import type { Replica } from './replication/raft/replica.ts'
 
 type ReadMessage = ReadIndexRequest | VoterReadIndexRequest | ReadIndexReply
 type Send = (to: string, message: ReplicaMessage) => void
@@ -146,8 +146,8 @@ export class ReadIndex {
   }
 
   #ask(loader: string, { id }: PendingRead): void {
-    const { now, votingTerm: term } = this.#replica
-    this.#askedAt = now
+    const term = this.#replica.election.votingTerm
+    this.#askedAt = this.#replica.now
     this.#send(loader, term === undefined ? { kind: 'read-index', id } : { kind: 'voter-read-index', id, term })
   }
 }

@@ -5,7 +5,7 @@ import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import type { StoreLifecycle } from './lifecycle.ts'
 import type { ReplicaMessage } from './replication/log/messages.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 
 const TRANSFER_KINDS: ReadonlySet<ReplicaMessage['kind']> = new Set(['compare', 'differences', 'snapshot'])
 
@@ -35,7 +35,7 @@ export class ReadyWaiters {
   ready({ nodes = 0, ...options }: ReadyOptions): Promise<void> {
     const replica = this.#replica
     const isReady = (): boolean =>
-      (this.#lifecycle.isReady && replica.peers.size >= nodes) || replica.split !== undefined
+      (this.#lifecycle.isReady && replica.peers.size >= nodes) || replica.lineage.split !== undefined
     return this.#wait(isReady, options, defaultTimeout(this.#context.options), nodes)
   }
 
@@ -49,7 +49,7 @@ export class ReadyWaiters {
 
   /** Records progress if the message carries data for the initial sync. */
   received(message: ReplicaMessage, now: number): void {
-    if (this.#checks.size > 0 && !this.#replica.ready && carriesData(message)) this.#progressAt = now
+    if (this.#checks.size > 0 && !this.#replica.status.ready && carriesData(message)) this.#progressAt = now
   }
 
   /** Resolves the waits that are over. @param isDelivering whether a snapshot's changes are still being delivered */
@@ -85,10 +85,10 @@ export class ReadyWaiters {
     const { missing, obstacle, phase } = this.#lifecycle
     if (obstacle === 'disk') return new StoreError('ERR_STORE_DISK', missing as string)
     if (obstacle === 'lock') return new StoreError('ERR_STORE_LOCKED', missing as string)
-    const { directoryProblem } = this.#replica
+    const { directoryProblem } = this.#replica.status
     if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
 
-    const state = phase === 'opening' ? phase : this.#replica.role
+    const state = phase === 'opening' ? phase : this.#replica.status.role
     const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
     const peers = this.#replica.nodes.length
     const tooFew = peers < nodes ? `it is open on ${peers} of ${nodes} other nodes` : undefined

@@ -4,7 +4,7 @@ import type { StoreError } from '../../store/engine/store-error.ts'
 import { type Founder, type Founding, foundingOf } from './founding/founding.ts'
 import { type CopyReport, describeCopy } from './founding/recovery.ts'
 import type { StoreLifecycle } from './lifecycle.ts'
-import type { VoterReplica } from './replication/raft/voter-replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 
 const GUEST_PROBLEM =
   'no connected node has it, and a node without a name does not create stores, because it has no directory for them. ' +
@@ -27,13 +27,13 @@ export class StoreFounder implements Founder {
   readonly members: readonly string[] | undefined
   readonly openedAt: number
   readonly #context: EngineContext
-  readonly #replica: VoterReplica
+  readonly #replica: Replica
   readonly #lifecycle: StoreLifecycle
   readonly #host: FounderHost
   readonly #founding: Founding
   #lastState: Founder['state'] = 'opening'
 
-  constructor(context: EngineContext, replica: VoterReplica, lifecycle: StoreLifecycle, host: FounderHost) {
+  constructor(context: EngineContext, replica: Replica, lifecycle: StoreLifecycle, host: FounderHost) {
     this.isCache = replica.options.cache !== undefined
     this.isDurable = replica.options.durable
     this.members = replica.options.members
@@ -47,12 +47,12 @@ export class StoreFounder implements Founder {
 
   get state(): Founder['state'] {
     if (this.#lifecycle.phase === 'opening') return 'opening'
-    return this.#replica.isUnfounded ? 'unfounded' : 'founded'
+    return this.#replica.lineage.isUnfounded ? 'unfounded' : 'founded'
   }
 
   get isCandidate(): boolean {
-    const mayFound = !this.#host.isStandIn || this.#replica.lastEntry.sequence > 0
-    return mayFound && this.#replica.isCandidate && this.#startProblem === undefined
+    const mayFound = !this.#host.isStandIn || this.#replica.lineage.lastEntry.sequence > 0
+    return mayFound && this.#replica.lineage.isCandidate && this.#startProblem === undefined
   }
 
   get obstacle(): string | undefined {
@@ -66,7 +66,7 @@ export class StoreFounder implements Founder {
   }
 
   found(): void {
-    this.#host.handle((now) => this.#replica.found(now))
+    this.#host.handle((now) => this.#replica.lineage.found(now))
   }
 
   describe(): CopyReport {
@@ -78,7 +78,7 @@ export class StoreFounder implements Founder {
     const { logger, name } = this.#context
     const { missing } = this.#replica.voters
     logger.warn({ store: name, missing }, `an operator is recovering store ${name} from this node's copy`)
-    this.#host.handle((now) => this.#replica.recover(now))
+    this.#host.handle((now) => this.#replica.lineage.recover(now))
   }
 
   /** Call it before each flush of the replica. */
@@ -88,9 +88,11 @@ export class StoreFounder implements Founder {
     this.#lastState = state
     this.#founding.update()
 
-    const { isSearching, isUnfounded, options } = this.#replica
+    const { isSearching, lineage, options } = this.#replica
     const own = options.isGuest && !isSearching ? GUEST_PROBLEM : undefined
-    this.#replica.foundingProblem = isUnfounded ? (this.#startProblem ?? this.#founding.problem ?? own) : undefined
+    this.#replica.status.foundingProblem = lineage.isUnfounded
+      ? (this.#startProblem ?? this.#founding.problem ?? own)
+      : undefined
   }
 
   close(): void {

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 
 /** A process is idle if it uses less than this fraction of one core. */
 const IDLE_CPU_FRACTION = 0.1

@@ -5,7 +5,7 @@ import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import type { ReplicaMessage, ValueAnswer, ValueRequest } from './replication/log/messages.ts'
-import type { Replica } from './replication/replica/replica.ts'
+import type { Replica } from './replication/raft/replica.ts'
 import { RequestWaiters } from './request-waiters.ts'
 
 /** Maximum total size of outstanding value requests, so that they do not delay log replication for long. */

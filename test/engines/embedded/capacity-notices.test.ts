@@ -3,7 +3,7 @@ import { Conditions } from '../../../src/base/conditions.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { Capacity } from '../../../src/engines/embedded/capacity.ts'
 import type { MemoryGauge } from '../../../src/engines/embedded/memory-gauge.ts'
-import type { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
+import type { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 

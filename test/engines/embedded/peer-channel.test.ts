@@ -37,7 +37,7 @@ function setUp() {
     options: { heartbeat: 1000 },
   }
   const peers = new Map([['b', { client: 'b#1' }]])
-  const replica = { peers, options: {}, peerUp: record('up'), peerDown: record('down'), peerExited() {} }
+  const replica = { peers, options: {}, handshake: { greet: record('up') }, peerDown: record('down'), peerExited() {} }
   const channel = new PeerChannel(context as never, replica as never, {
     handle: (event) => event(clock.now()),
     checkLock() {},

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { ReadIndex } from '../../../src/engines/embedded/read-index.ts'
-import type { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
+import type { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 
 const version = (sequence: number) => new Version(1, 'a', sequence)
@@ -14,6 +14,7 @@ function setUp() {
     requests: { hasSent: (): boolean => true },
     table: { lastApplied: version(5) },
     peers: new Map([['follower', { client: 'follower#1' }]]),
+    election: {},
     owners: { contacted() {} },
     confirmedId: 0,
     readIndexFor: (_: string, { id }: { id: number }): Version | undefined =>

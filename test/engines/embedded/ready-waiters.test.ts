@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import type { StoreLifecycle } from '../../../src/engines/embedded/lifecycle.ts'
 import { ReadyWaiters } from '../../../src/engines/embedded/ready-waiters.ts'
 import type { ReplicaMessage } from '../../../src/engines/embedded/replication/log/messages.ts'
-import type { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
+import type { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { hello } from './replication/peer-messages.ts'
@@ -12,7 +12,7 @@ function setUp() {
   const clock = new FakeClock()
   const lifecycle = { phase: 'opening', isReady: false, deadlines: { lockedDirectory: 1000 } }
   const context = { clock, name: 'shop', options: { lease: 5000 } } as unknown as EngineContext
-  const replica = { ready: false, nodes: [], peers: new Map() } as unknown as Replica
+  const replica = { status: { ready: false }, lineage: {}, nodes: [], peers: new Map() } as unknown as Replica
   return {
     clock,
     lifecycle,
@@ -65,7 +65,7 @@ it.each([
   ['ordinary replication', true, 'ERR_TIMEOUT'],
 ])('only the initial sync restarts the default timeout: %s', async (_, isSynced, expected) => {
   const { clock, replica, waiters } = setUp()
-  Object.assign(replica, { ready: isSynced })
+  Object.assign(replica.status, { ready: isSynced })
   const ready = waiters.ready({ nodes: 1 }).catch(({ code }) => code)
   clock.advance(5000)
   if (isSynced) waiters.received({ kind: 'append', entries: [{}] } as unknown as ReplicaMessage, clock.now())

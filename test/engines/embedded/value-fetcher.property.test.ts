@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
+import type { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import { ValueFetcher } from '../../../src/engines/embedded/value-fetcher.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
 import { Version } from '../../../src/store/engine/version.ts'

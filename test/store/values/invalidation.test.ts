@@ -6,7 +6,7 @@ import { deferred } from '../../../src/base/wait.ts'
 import { Reads } from '../../../src/engines/database/reads.ts'
 import { PendingCalls } from '../../../src/engines/embedded/pending-calls.ts'
 import { Table } from '../../../src/engines/embedded/replication/log/table.ts'
-import { Replica } from '../../../src/engines/embedded/replication/replica/replica.ts'
+import { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
@@ -140,11 +140,11 @@ describe('a computation that outlasts its loader', () => {
       this: PendingCalls,
       ...args
     ) {
-      const { applyTo } = Replica.prototype
+      const { commitTo } = Replica.prototype
       let catchUp = () => {}
-      using _lag = vi.spyOn(Replica.prototype, 'applyTo').mockImplementation(function (this: Replica, ...upTo) {
-        if (this.options.self === third.name) catchUp = () => applyTo.apply(this, upTo)
-        else applyTo.apply(this, upTo)
+      using _lag = vi.spyOn(Replica.prototype, 'commitTo').mockImplementation(function (this: Replica, ...upTo) {
+        if (this.options.self === third.name) catchUp = () => commitTo.apply(this, upTo)
+        else commitTo.apply(this, upTo)
       })
       await store.delete('k')
       return await this.lease(...args).finally(() => void setImmediate().then(catchUp))

@@ -1,6 +1,6 @@
 import type { EngineContext } from '../../../store/engine/engine.ts'
 import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
-import type { VoterReplica } from '../replication/raft/voter-replica.ts'
+import type { Replica } from '../replication/raft/replica.ts'
 import { formatMiB } from './disk-space.ts'
 
 const [DISK_LOW, DISK_FULL] = ['store-disk-low', 'store-disk-full'] as const
@@ -18,14 +18,14 @@ const HYSTERESIS = 0.05
  */
 export class DiskQuota {
   readonly #context: EngineContext
-  readonly #replica: VoterReplica
+  readonly #replica: Replica
   readonly #send: (peer: string, notice: Uint8Array) => void
   /** The announced limits in bytes, including this node's. */
   readonly #limits = new Map<string, number>()
   #hasWarned = false
 
   /** @param send sends a peer this node's limit, as decimal text */
-  constructor(context: EngineContext, replica: VoterReplica, send: (peer: string, notice: Uint8Array) => void) {
+  constructor(context: EngineContext, replica: Replica, send: (peer: string, notice: Uint8Array) => void) {
     this.#context = context
     this.#replica = replica
     this.#send = send

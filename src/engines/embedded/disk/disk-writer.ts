@@ -3,8 +3,8 @@ import { deferred } from '../../../base/wait.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { storedSize } from '../replication/log/growth.ts'
 import { isOpenTerm, type LogEntry } from '../replication/log/log.ts'
+import type { Replica } from '../replication/raft/replica.ts'
 import type { DiskFault } from '../replication/replica/persistence.ts'
-import type { Replica } from '../replication/replica/replica.ts'
 import type { CopyDirectories, OpenDirectory } from './copy-directories.ts'
 import type { DirectoryLock } from './directory-lock.ts'
 import type { Save } from './disk.ts'
@@ -182,7 +182,7 @@ export class DiskWriter {
     if (hasData) await this.#run(this.#checkFiles())
     if (hasData && this.hasLostFile) {
       this.#retryAt = undefined
-      this.add({ id: 0, ...this.#replica.checkpoint() })
+      this.add({ id: 0, ...this.#replica.persistence.checkpoint() })
       await this.#run(this.#write())
     }
     const { disk, lock } = this.#opened
@@ -245,7 +245,7 @@ export class DiskWriter {
     const compacts = plan === 'compact' && !disk.isCompacting && this.#abandon === undefined
     // The checkpoint is taken together with the batch, so it includes these saves and precedes all later ones.
     const saves = this.#saves.splice(0)
-    const checkpoint = compacts || plan === 'rewrite' ? this.#replica.checkpoint() : undefined
+    const checkpoint = compacts || plan === 'rewrite' ? this.#replica.persistence.checkpoint() : undefined
     const id = saves.at(-1)?.id
     const tableWritten = (): void => {
       this.#overheadBytes = Math.max(0, disk.tableBytes - load.data)
@@ -354,7 +354,7 @@ export class DiskWriter {
 
     const load = this.#workload()
     const isFull = disk !== this.#opened.disk || planWrite({ ...load, hasTable: true }) !== 'refuse'
-    if (!isFull && this.#replica.backlogBytes >= load.free) throw noSpaceError(load)
+    if (!isFull && this.#replica.persistence.backlogBytes >= load.free) throw noSpaceError(load)
     this.#retryAt = undefined
     this.#retriedAt = this.#clock.now()
     this.#observer.retry(isFull)

@@ -6,7 +6,7 @@ import type { EngineContext } from '../../../store/engine/engine.ts'
 import { storeFolderName } from '../../../store/engine/folder-name.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { Saved } from '../replication/log/actions.ts'
-import type { VoterReplica } from '../replication/raft/voter-replica.ts'
+import type { Replica } from '../replication/raft/replica.ts'
 import { runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
 import { explainOtherCookie } from './cookie-guard.ts'
 import type { CopyDirectories } from './copy-directories.ts'
@@ -53,7 +53,7 @@ interface Verdict {
 export class Siblings {
   readonly #context: EngineContext
   readonly #directories: CopyDirectories
-  readonly #replica: VoterReplica
+  readonly #replica: Replica
   readonly #host: SiblingsHost
   readonly #verdicts = new Map<string, Verdict>()
   /** The running scan. Never rejects. */
@@ -67,7 +67,7 @@ export class Siblings {
   readonly #failures = new Map<string, StoreError>()
   #isClosed = false
 
-  constructor(context: EngineContext, directories: CopyDirectories, replica: VoterReplica, host: SiblingsHost) {
+  constructor(context: EngineContext, directories: CopyDirectories, replica: Replica, host: SiblingsHost) {
     this.#context = context
     this.#directories = directories
     this.#replica = replica
@@ -126,15 +126,19 @@ export class Siblings {
   }
 
   get #needsVotes(): boolean {
-    const { isSearching, needsVotes, persistence } = this.#replica
+    const { isSearching, persistence, status } = this.#replica
     const canSave = persistence.isWorking || persistence.disk === 'unused'
-    return needsVotes && !isSearching && canSave && !this.#isClosed && !this.#directories.options.cookies?.isRefused
+    return (
+      status.needsVotes && !isSearching && canSave && !this.#isClosed && !this.#directories.options.cookies?.isRefused
+    )
   }
 
   /** This copy follows a leader, and its disk has everything that it has applied. */
   get #isSettled(): boolean {
-    const { persistence, ready, table } = this.#replica
-    return ready && persistence.isWorking && persistence.savedIndex >= table.lastApplied.sequence && !this.#isClosed
+    const { persistence, status, table } = this.#replica
+    return (
+      status.ready && persistence.isWorking && persistence.savedIndex >= table.lastApplied.sequence && !this.#isClosed
+    )
   }
 
   /** @param isEarlier the folder precedes this process's own */
@@ -163,10 +167,10 @@ export class Siblings {
 
   #signature({ heir, path, storeId }: Folder): string {
     const files = currentFileNames(path).map((name) => [name, statSync(join(path, name)).size])
-    const { copyIds, storeId: ownStoreId, table } = this.#replica
+    const { copy, storeId: ownStoreId, table } = this.#replica
     // Data from another folder may cover this one.
     const position = ownStoreId === undefined ? `${table.lastApplied}` : this.#needsVotes
-    return JSON.stringify([files, storeId, heir !== undefined && copyIds.includes(heir), ownStoreId, position])
+    return JSON.stringify([files, storeId, heir !== undefined && copy.ids.includes(heir), ownStoreId, position])
   }
 
   async #visitAll(): Promise<void> {
@@ -225,14 +229,14 @@ export class Siblings {
   }
 
   #isOfInterest(folder: Folder): boolean {
-    const { copyIds, storeId: ownStoreId } = this.#replica
+    const { copy, storeId: ownStoreId } = this.#replica
     const { hasData, heir, isDiscarded, path, storeId } = folder
     if (!this.#needsVotes && !this.#isSettled) return false
     if (isDiscarded) return true
     if (this.#verdicts.get(path)?.signature === this.#signature(folder)) return false
     if (this.#needsVotes) return hasData || (storeId !== undefined && ownStoreId === undefined)
     // A free copy of this store keeps its votes, because its process may be restarting.
-    return hasData && (storeId !== ownStoreId || (heir !== undefined && copyIds.includes(heir)))
+    return hasData && (storeId !== ownStoreId || (heir !== undefined && copy.ids.includes(heir)))
   }
 
   async #takeOver(folder: Folder, lock: DirectoryLock): Promise<void> {
@@ -249,8 +253,8 @@ export class Siblings {
     if (!this.#needsVotes && !this.#isSettled) return
     if (saved === undefined) return this.#leave(path)
 
-    const relation = replica.compareCopy(saved)
-    if (relation === 'behind' && replica.storeId === undefined && replica.copyOf(saved) !== undefined) {
+    const relation = replica.lineage.compareCopy(saved)
+    if (relation === 'behind' && replica.storeId === undefined && replica.lineage.copyOf(saved) !== undefined) {
       const why = `${path} belongs to a store that has replaced the data in ${this.#host.directory()}`
       return this.#leave(path, new StoreError('ERR_STORE_SPLIT', `${why}. Start its nodes, or remove one of the two`))
     }
@@ -260,7 +264,7 @@ export class Siblings {
     }
     if (relation === 'same') return await this.#inherit(folder, lock, saved)
     if (relation === 'ahead' && !hasUnfinishedMerge(saved)) {
-      this.#host.handle(() => replica.inherit(saved, () => {}))
+      this.#host.handle(() => replica.lineage.inherit(saved, () => {}))
       return this.#leave(path)
     }
 
@@ -272,11 +276,11 @@ export class Siblings {
   async #inherit({ heir, path }: Folder, lock: DirectoryLock, saved: Saved): Promise<void> {
     const { logger, name } = this.#context
     const replica = this.#replica
-    const isMine = (id: string | undefined): id is string => id !== undefined && replica.copyIds.includes(id)
+    const isMine = (id: string | undefined): id is string => id !== undefined && replica.copy.ids.includes(id)
     // The store has a quorum without these votes, and the heir has had the log since step 1.
     if (!this.#needsVotes) return isMine(heir) ? await this.#discard(lock) : this.#leave(path)
 
-    const [ownId] = (await this.#save((then) => replica.inherit(saved, then))) ?? []
+    const [ownId] = (await this.#save((then) => replica.lineage.inherit(saved, then))) ?? []
     if (!isMine(ownId) || !(await lock.isHeld())) return
     if (!inspectFolder(path).hasData || (heir !== undefined && !isMine(heir))) return this.#leave(path)
 
@@ -284,8 +288,8 @@ export class Siblings {
     // If this process was frozen, another one may have started from the folder, and voted.
     if (!(await lock.isHeld()) || !isMine(ownId)) return
 
-    const { ids = [], client } = replica.copyOf(saved) ?? {}
-    if (ids.length > 0 && !(await this.#save((then) => replica.addCopyIds(ids, client, then)))) return
+    const { ids = [], client } = replica.lineage.copyOf(saved) ?? {}
+    if (ids.length > 0 && !(await this.#save((then) => replica.lineage.addCopyIds(ids, client, then)))) return
     await this.#discard(lock)
     logger.info({ store: name, directory: path }, `store ${name} has taken over the data and the votes in ${path}`)
   }
@@ -311,7 +315,7 @@ export class Siblings {
     const replica = this.#replica
     if (this.#isClosed || !(replica.persistence.isWorking || replica.persistence.disk === 'unused')) resolve(undefined)
     else {
-      this.#host.handle(() => change(() => resolve([...replica.copyIds])))
+      this.#host.handle(() => change(() => resolve([...replica.copy.ids])))
       this.#interrupt = () => resolve(undefined)
     }
     return promise

@@ -6,7 +6,7 @@ import { StoreError } from '../../../store/engine/store-error.ts'
 import type { Obstacle } from '../lifecycle.ts'
 import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
 import type { Hello } from '../replication/log/messages.ts'
-import type { VoterReplica } from '../replication/raft/voter-replica.ts'
+import type { Replica } from '../replication/raft/replica.ts'
 import { runUpTo, SlicedTask } from '../sliced-task.ts'
 import { CookieGuard, explainOtherCookie } from './cookie-guard.ts'
 import { CopyDirectories, type OpenDirectory, type SplitDirectory } from './copy-directories.ts'
@@ -47,7 +47,7 @@ interface StorageHost {
 export class Storage {
   readonly #context: EngineContext
   readonly #path: string
-  readonly #replica: VoterReplica
+  readonly #replica: Replica
   readonly #directories: CopyDirectories
   readonly #siblings: Siblings
   /** Defined for a default directory. */
@@ -64,7 +64,7 @@ export class Storage {
   /** Reads this process's directory. */
   #loading: SlicedTask<Found> | undefined
 
-  constructor(context: EngineContext, path: string, replica: VoterReplica, storageHost: StorageHost) {
+  constructor(context: EngineContext, path: string, replica: Replica, storageHost: StorageHost) {
     const { host, name: store, options } = context
     const { members, sync } = options
     const { client, reader } = replica.options
@@ -92,7 +92,7 @@ export class Storage {
 
   /** What the operator can do with this copy once it is split. Undefined if it was never saved. */
   get splitRemedy(): string | undefined {
-    if (this.#splitPaths === undefined && !this.#replica.hasFiles) return undefined
+    if (this.#splitPaths === undefined && !this.#replica.lineage.hasFiles) return undefined
     const { name, options } = this.#context
     const member = this.#replica.copy.mayVote ? undefined : options.members?.[0]
     return splitRemedy(name, this.#path, this.#splitPaths ?? [this.directory], member)
@@ -114,9 +114,11 @@ export class Storage {
     this.#siblings.tick(now)
 
     const replica = this.#replica
-    if (replica.holdReason !== undefined)
-      replica.directoryProblem = { code: 'ERR_STORE_LOCKED', message: replica.holdReason }
-    else replica.directoryProblem = replica.isUnfounded && !replica.isSearching ? this.foundingObstacle : undefined
+    if (replica.lineage.holdReason !== undefined)
+      replica.status.directoryProblem = { code: 'ERR_STORE_LOCKED', message: replica.lineage.holdReason }
+    else
+      replica.status.directoryProblem =
+        replica.lineage.isUnfounded && !replica.isSearching ? this.foundingObstacle : undefined
   }
 
   /** Called when this node has founded a store. */
@@ -234,27 +236,27 @@ export class Storage {
       peer.storeId === replica.storeId && peer.isEligible && peer.committed.sequence > 0
     if (replica.storeId === this.#refusedStoreId && ![...replica.peers.values()].some(confirms)) return
     this.#cookies.isRefused = false
-    replica.hold(undefined)
+    replica.lineage.hold(undefined)
     replica.table.announce(this.#context.host.name)
   }
 
   #loadSplit({ saved, split }: SplitDirectory): void {
     const replica = this.#replica
-    replica.restore(saved)
+    replica.lineage.restore(saved)
     replica.actions = []
     this.#splitPaths = split
-    replica.markSplit(describeSplit(split))
+    replica.lineage.markSplit(describeSplit(split))
     this.#host.opened()
   }
 
   #load(found: OpenDirectory, isLate: boolean): void {
     const { disk, lock, mustSave, saved } = found
     this.#writer = this.#createWriter(found)
-    if (saved !== undefined) this.#replica.restore(saved)
+    if (saved !== undefined) this.#replica.lineage.restore(saved)
     if (this.#cookies?.accepts(disk.copy.record.cookie) === false) {
       this.#cookies.isRefused = true
       this.#refusedStoreId = this.#replica.storeId
-      this.#replica.hold(explainOtherCookie(lock.directory))
+      this.#replica.lineage.hold(explainOtherCookie(lock.directory))
     }
     // Changes that were read from disk are not reported.
     this.#replica.actions = []
@@ -287,7 +289,7 @@ export class Storage {
         this.#host.saved(id)
         if (this.#reportedCode !== undefined) measured()
       },
-      lockLost: () => this.#host.handle(() => replica.loseCopy()),
+      lockLost: () => this.#host.handle(() => replica.lineage.loseCopy()),
       failed: (fault, cause) => {
         this.#siblings.interrupt()
         this.#host.handle((now) => replica.diskFailed(now, fault, describe(cause)))
@@ -296,7 +298,7 @@ export class Storage {
       retry: (isFull) => {
         // A copy that saves nothing has no save that would end the fault.
         if (replica.persistence.isStopped) measured()
-        else this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog()))
+        else this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.persistence.resume()))
       },
       measured,
       slow: () => this.#warnSlow(writer.directory),

@@ -3,7 +3,7 @@
 //     copies                   returns a JSON list with a `CopyReport` for each open store
 //     {recover, Store, Last}   returns `ok`, unless the copy has changed since it reported `Last`
 import { atom, isTuple, type Term, tuple } from '../../../erlang/term/index.ts'
-import type { VoterReplica } from '../replication/raft/voter-replica.ts'
+import type { Replica } from '../replication/raft/replica.ts'
 
 export const COPIES = atom('copies')
 export const RECOVER = atom('recover')
@@ -39,26 +39,26 @@ export interface Recoverable {
 }
 
 /** @param obstacle why the node may have data that its replica has not seen */
-export function describeCopy(store: string, replica: VoterReplica, obstacle: string | undefined): CopyReport {
-  const { copy, lastEntry, voters } = replica
-  const isElecting = !replica.needsVotes && replica.holdReason === undefined
+export function describeCopy(store: string, replica: Replica, obstacle: string | undefined): CopyReport {
+  const { copy, lineage, voters } = replica
+  const isElecting = !replica.status.needsVotes && lineage.holdReason === undefined
   const isInEveryPair = voters.configuration?.sets.every((set) => set.length <= 2 && set.some((it) => copy.is(it)))
-  const [ahead] = replica.storeId === undefined ? replica.uncoveredPeers : []
+  const [ahead] = replica.storeId === undefined ? lineage.uncoveredPeers : []
   return {
     store,
     storeId: copy.storeId,
     replaces: copy.replaces,
-    last: lastEntry.toString(),
+    last: lineage.lastEntry.toString(),
     leader: replica.knownLeader,
-    peers: [...replica.peers.keys(), ...replica.strangers.keys()],
+    peers: [...replica.peers.keys(), ...replica.handshake.strangers.keys()],
     missing: voters.missing,
-    isComplete: isInEveryPair === true || voters.isQuorum(() => true),
-    isSplit: replica.split !== undefined,
+    isComplete: isInEveryPair === true || voters.hasQuorum,
+    isSplit: lineage.split !== undefined,
     obstacle: obstacle ?? (isElecting ? 'it has a quorum, and is electing a loader' : undefined),
     defect:
       replica.diskRefusal?.message ??
       (ahead && `${ahead} has writes from Tsunagi 1.x that it lacks`) ??
-      (copy.mayVote || lastEntry.sequence > 0 ? undefined : 'it has no data, and does not vote'),
+      (copy.mayVote || lineage.lastEntry.sequence > 0 ? undefined : 'it has no data, and does not vote'),
   }
 }
 

@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { Conditions } from '../../../../src/base/conditions.ts'
 import { DiskQuota } from '../../../../src/engines/embedded/disk/disk-quota.ts'
 import { DISK_FAULT_QUOTA } from '../../../../src/engines/embedded/replication/log/growth.ts'
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import type { EngineContext } from '../../../../src/store/engine/engine.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 
@@ -16,7 +16,7 @@ function setUp(nodes: string[] = [], members = ['a']) {
     quorumValue: (limitOf: (node: string) => number) => members.map(limitOf).sort((a, b) => b - a)[members.length >> 1],
   }
   const table = { storedBytes: 0 }
-  const replica = { nodes, isConnected, voters, options: { durable: true }, table } as unknown as VoterReplica
+  const replica = { nodes, isConnected, voters, options: { durable: true }, table } as unknown as Replica
   const quota = new DiskQuota(context as unknown as EngineContext, replica, (_, notice) => sent.push(`${notice}`))
 
   const problems = () => conditions.list().map(({ kind }) => kind)

@@ -10,12 +10,12 @@ describe.each([undefined, ['a', 'b']])('a store with automatic voters, and the l
     ['stallDisk', 'follower'],
   ] as const)('keeps writing on both of two nodes after %s on the %s', (fault, role) => {
     const scene = new Scene({ others: ['a', 'b'], loader, durable: true })
-    const victim = scene.all.find(({ replica }) => replica.role === role) as SimulatedProcess
+    const victim = scene.all.find(({ replica }) => replica.status.role === role) as SimulatedProcess
     scene.simulation[fault](victim)
     for (const name of ['a', 'b']) scene.put(name, name, name, 'all')
     scene.run(15_000)
     expect(scene.settlements.sort()).toEqual(['a', 'b'])
-    expect(victim.replica.role).toBe('follower')
+    expect(victim.replica.status.role).toBe('follower')
     scene.expectEqual()
   })
 

@@ -1,15 +1,14 @@
-import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { ReplicaAction, ReplicaOptions } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { VoterOptions } from '../../../../src/engines/embedded/replication/raft/copy.ts'
-import type { Replica } from '../../../../src/engines/embedded/replication/replica/replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 
 const STEP_MS = 250
 
 type RequestOptions = Parameters<Replica['requests']['submit']>[2]
 type Sent = ReplicaMessage & { readonly to: string }
 
-export const OPTIONS: VoterOptions = {
+export const OPTIONS: ReplicaOptions = {
   ...{ self: 'a', client: 'a#1', loader: undefined, heartbeat: 1000, lease: 5000, durable: true },
   ...{ members: undefined, profile: { machine: 'a', user: 'a', program: 'app' }, openedAt: 0, isGuest: false },
   wallOffset: () => 0,
@@ -23,8 +22,8 @@ export const OPTIONS: VoterOptions = {
  * Runs one replica, while the test plays its peers and its disk. This suits a rule about a single message, which a
  * scenario would need many steps to provoke. Each method is one turn, and returns the messages that the replica sent.
  */
-export class Driver<R extends Replica> {
-  readonly replica: R
+export class Driver {
+  readonly replica: Replica
   /** Every action so far. */
   readonly actions: ReplicaAction[] = []
   now = 0
@@ -32,7 +31,7 @@ export class Driver<R extends Replica> {
   isDiskSlow = false
   readonly #saves: number[] = []
 
-  constructor(replica: R) {
+  constructor(replica: Replica) {
     this.replica = replica
   }
 
@@ -106,6 +105,11 @@ export class Driver<R extends Replica> {
     }
     return this.isDiskSlow || this.#saves.length === 0 ? sent : [...sent, ...this.completeSave()]
   }
+}
+
+/** Whether a snapshot is arriving, or the leader is comparing tables in order to send one. */
+export function isReceiving({ comparison, entries }: Replica['follower']['receiver']): boolean {
+  return entries !== undefined || comparison !== undefined
 }
 
 export function only<Kind extends Sent['kind']>(kind: Kind, sent: readonly Sent[]): Extract<Sent, { kind: Kind }>[] {

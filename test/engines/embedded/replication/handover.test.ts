@@ -54,7 +54,7 @@ describe('a snapshot transfer', () => {
     scene.simulation.resume(scene.process('a'))
     scene.run(5000)
 
-    expect(joiner.replica.ready).toBe(true)
+    expect(joiner.replica.status.ready).toBe(true)
     expect(firstParts()).toHaveLength(1)
   })
 })
@@ -68,9 +68,9 @@ describe('a leader that is leaving', () => {
 
     const leader = scene.process('a')
     for (const name of joiners) scene.simulation.start(name)
-    while (leader.replica.successors.length === 0) scene.run(1)
+    while (leader.replica.status.successors.length === 0) scene.run(1)
     scene.simulation.handle(leader, () => leader.replica.resign())
-    for (let ms = 0; ms < 10_000 && leader.replica.isHandingOver; ms++) scene.run(1)
+    for (let ms = 0; ms < 10_000 && leader.replica.status.isHandingOver; ms++) scene.run(1)
     scene.simulation.kill(leader)
     scene.run(2000)
 

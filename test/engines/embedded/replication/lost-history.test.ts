@@ -78,8 +78,8 @@ describe.each([[['a']], [three]])('after the members %j have founded a store aga
     const { replica } = scene.process('x')
 
     expect([...scene.mirror.values()]).toEqual(new Array(10).fill('old'))
-    expect(replica.ready).toBe(false)
-    expect(replica.split).toContain('has returned without its data')
+    expect(replica.status.ready).toBe(false)
+    expect(replica.lineage.split).toContain('has returned without its data')
     expect(scene.loader().replica.table.size).toBe(15)
   })
 })
@@ -123,11 +123,11 @@ it.each([
   isolate(scene)
   scene.run(8000)
   fill(scene, 'new', 15)
-  expect(replica.ready).toBe(false)
+  expect(replica.status.ready).toBe(false)
 
   scene.simulation.links.unblockAll()
-  for (let ms = 0; ms < 20_000 && !replica.ready; ms++) scene.run(1)
+  for (let ms = 0; ms < 20_000 && !replica.status.ready; ms++) scene.run(1)
 
-  expect(replica.ready).toBe(true)
+  expect(replica.status.ready).toBe(true)
   expect(replica.table.size).toBe(15)
 })

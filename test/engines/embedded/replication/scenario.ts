@@ -84,7 +84,7 @@ class Script {
       case 'inherit':
         return this.#inherit(first, second ?? '')
       case 'recover':
-        return eachNode(({ replica }) => replica.recover(cluster.now))
+        return eachNode(({ replica }) => replica.lineage.recover(cluster.now))
       case 'lose-disk':
         for (const name of names) this.#disks.delete(name)
         return
@@ -161,7 +161,7 @@ class Script {
     const cluster = this.#cluster
     if (cluster.nodes.has(ended)) throw new Error(`${ended} is still running`)
     const client = `${ended}#${this.#lives.get(ended)}`
-    if (cluster.nodes.has(told)) cluster.turn(told, ({ replica }) => replica.peerExited(ended, client, cluster.now))
+    if (cluster.nodes.has(told)) cluster.turn(told, ({ replica }) => replica.peerExited(client, cluster.now))
   }
 
   /** Takes the replica's steps of an inheritance, between which `Siblings` would retire the directory. */
@@ -171,8 +171,8 @@ class Script {
     this.#disks.delete(owner)
 
     this.#cluster.turn(heir, ({ replica }) => {
-      const { client, ids = [] } = replica.copyOf(saved) ?? {}
-      replica.inherit(saved, () => replica.addCopyIds(ids, client, () => {}))
+      const { client, ids = [] } = replica.lineage.copyOf(saved) ?? {}
+      replica.lineage.inherit(saved, () => replica.lineage.addCopyIds(ids, client, () => {}))
     })
   }
 

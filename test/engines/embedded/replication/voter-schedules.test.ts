@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import type { Hello } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import { seed } from '../../../support/seed.ts'
 import { checkVoters, Violation, type VoterScheduleOptions } from '../simulation/voter-checker.ts'
 import { Scene } from './scene.ts'
@@ -55,17 +55,17 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
     scene.simulation.kill(last)
 
     scene.simulation.handle(heir, (now) => {
-      heir.replica.addCopyIds(hello.ids, last.client, () => {})
+      heir.replica.lineage.addCopyIds(hello.ids, last.client, () => {})
       heir.replica.receive('b', { ...hello, openedAt: 0 }, now)
     })
 
-    expect(heir.replica.copyIds).toContain(hello.ids[0])
+    expect(heir.replica.copy.ids).toContain(hello.ids[0])
   })
 })
 
 /** Changes the configurations that a replica's quorum function sees. */
-function withSets(change: (set, replica: VoterReplica) => unknown[], pick = (sets) => sets) {
-  const patch = (replica: VoterReplica) => {
+function withSets(change: (set, replica: Replica) => unknown[], pick = (sets) => sets) {
+  const patch = (replica: Replica) => {
     const { voters } = replica
     const update = voters.update.bind(voters)
     voters.update = (configuration) => {
@@ -76,7 +76,7 @@ function withSets(change: (set, replica: VoterReplica) => unknown[], pick = (set
   return { mutation: { patch } }
 }
 
-const exited = new WeakMap<VoterReplica, Set<string>>()
+const exited = new WeakMap<Replica, Set<string>>()
 const dropExited = withSets((set, replica) => set.filter(({ client }) => !exited.get(replica)?.has(client)))
 
 const brokenRules: [string, Omit<VoterScheduleOptions, 'seed'>][] = [
@@ -88,9 +88,9 @@ const brokenRules: [string, Omit<VoterScheduleOptions, 'seed'>][] = [
         patch(replica) {
           const peerExited = replica.peerExited.bind(replica)
           exited.set(replica, new Set())
-          replica.peerExited = (peer, client, now) => {
+          replica.peerExited = (client, now) => {
             exited.get(replica)?.add(client)
-            peerExited(peer, client, now)
+            peerExited(client, now)
           }
           dropExited.mutation.patch(replica)
         },
@@ -117,8 +117,9 @@ const brokenRules: [string, Omit<VoterScheduleOptions, 'seed'>][] = [
     {
       mutation: {
         patch(replica) {
-          const inherit = replica.inherit.bind(replica)
-          replica.inherit = (saved, then) => inherit({ ...saved, state: undefined, entries: [], commitIndex: 0 }, then)
+          const inherit = replica.lineage.inherit.bind(replica.lineage)
+          replica.lineage.inherit = (saved, then) =>
+            inherit({ ...saved, state: undefined, entries: [], commitIndex: 0 }, then)
         },
       },
     },

@@ -87,12 +87,12 @@ export class Deploys implements SimulationObserver {
     this.#spawn(this.#deploys())
     while (!this.#isDone) {
       this.#operate(1)
-      if (simulation.now > 600_000) this.#fail(`the deploys do not finish: ${this.#running[0]?.replica.missing}`)
+      if (simulation.now > 600_000) this.#fail(`the deploys do not finish: ${this.#running[0]?.replica.status.missing}`)
     }
     this.#operate(this.#options.diskFaults ? 60 : 20)
 
     for (const { lifecycle, name, replica } of this.#running) {
-      if (!replica.ready || lifecycle?.phase !== 'serving') this.#fail(`${name} is not ready after the deploys`)
+      if (!replica.status.ready || lifecycle?.phase !== 'serving') this.#fail(`${name} is not ready after the deploys`)
       const lost = [...this.acknowledged].filter((key) => replica.table.read(key) === undefined)
       if (lost.length > 0) this.#fail(`${name} lacks ${lost.length} acknowledged writes, such as ${lost[0]}`)
     }
@@ -107,7 +107,8 @@ export class Deploys implements SimulationObserver {
     const simulation = this.simulation
     for (let second = 0; second < seconds; second++) {
       simulation.run(simulation.now + 1000)
-      if (!this.#options.diskFaults || !this.#running.every(({ replica }) => replica.isLeaderlessFor(10_000))) continue
+      if (!this.#options.diskFaults || !this.#running.every(({ replica }) => replica.status.isLeaderlessFor(10_000)))
+        continue
 
       simulation.links.unblockAll()
       for (const name of [...this.#leaving].filter((each) => !simulation.processes.has(each))) {
@@ -151,7 +152,9 @@ export class Deploys implements SimulationObserver {
   *#replace(batch: readonly SimulatedProcess[], hasProbe: boolean): Script {
     const random = this.random
     // A process can only hand over to nodes that connect before it leaves, so the data must be on a node that stays.
-    yield* this.#until(() => this.#running.some(({ name, replica }) => !this.#leaving.has(name) && replica.ready))
+    yield* this.#until(() =>
+      this.#running.some(({ name, replica }) => !this.#leaving.has(name) && replica.status.ready),
+    )
     this.#maybeBlock()
     if (this.#running.every(({ paused }) => paused)) this.#report.startedBesideBusy++
 
@@ -185,7 +188,7 @@ export class Deploys implements SimulationObserver {
     const someTime = (): number => this.random.next() ** 3 * 1000
     this.simulation.handle(process, () => {
       this.#leaving.add(process.name)
-      if (this.#running.some((other) => !other.replica.ready)) this.#report.leftDuringCopy++
+      if (this.#running.some((other) => !other.replica.status.ready)) this.#report.leftDuringCopy++
       const callsEndAt = this.simulation.now + someTime()
       const has = (kind: string): boolean => kind === 'call' && this.simulation.now < callsEndAt
       this.shutdowns.leave(process, { has }, { ...this.#options, rolesMs: someTime() })
@@ -262,7 +265,7 @@ export class Deploys implements SimulationObserver {
   }
 
   leader({ name, replica }: SimulatedProcess, leader: string | undefined): void {
-    if (!this.#isFilled || leader !== name || !replica.ready) return
+    if (!this.#isFilled || leader !== name || !replica.status.ready) return
     if (replica.table.size < INITIAL_KEYS) this.#fail(`${name} leads without the data`)
   }
 

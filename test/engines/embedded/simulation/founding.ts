@@ -1,4 +1,4 @@
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 
 /**
  * Stands in for the founding service, which `founding/backing.test.ts` explores by itself. It lets the first candidate
@@ -8,11 +8,11 @@ export class SimulatedFounding {
   #hasFounded = false
 
   /** Call it before each flush of a replica. */
-  offer(replica: VoterReplica, now: number): void {
-    if (this.#hasFounded || !replica.isCandidate || replica.storeId !== undefined) return
+  offer(replica: Replica, now: number): void {
+    if (this.#hasFounded || !replica.lineage.isCandidate || replica.storeId !== undefined) return
     if (replica.options.members?.some((name) => !replica.isConnected(name))) return
     this.#hasFounded = true
-    replica.found(now)
+    replica.lineage.found(now)
   }
 
   /** Allows another founding, as if discovery had found no other node. */

@@ -9,7 +9,7 @@ import type {
   ReplicaMessage,
 } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import { withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/size-records.ts'
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import { compareTerms, type RaftTerm, type TermProgress } from '../../../../src/store/engine/version.ts'
 
@@ -152,20 +152,20 @@ export function describeOutcome({ written }: Extract<ReplicaAction, { kind: 'set
   return written === undefined ? 'is acknowledged' : `returns ${value(written)}`
 }
 
-export function describeState(replica: VoterReplica): string {
-  const { commitIndex, knownLeader, leaderTerm, log, options, split, table } = replica
+export function describeState(replica: Replica): string {
+  const { commitIndex, knownLeader, leaderTerm, lineage, log, options, table } = replica
   const values = Array.from(withoutSizeRecords(table.entries()), ([, entry]) => assignment(entry)).sort()
   const following = replica.voters.includesSelf ? 'follower' : 'learner'
   const role = knownLeader === undefined ? 'leaderless' : knownLeader === options.self ? 'leader' : following
   const progress = `term=${term(leaderTerm)} last=${position(log.last)} commit=${commitIndex}`
-  return `${split === undefined ? role : 'stopped'} ${progress} {${values.join(', ')}}`
+  return `${lineage.split === undefined ? role : 'stopped'} ${progress} {${values.join(', ')}}`
 }
 
-export function describeVoters({ voters: { configuration } }: VoterReplica): string {
+export function describeVoters({ voters: { configuration } }: Replica): string {
   return configuration === undefined ? 'no configuration' : voters(configuration)
 }
 
-export function describeLog({ log }: VoterReplica): string {
+export function describeLog({ log }: Replica): string {
   // Most logs start with the founder's configuration, and with the first step of the change that follows it.
   const skips = log.base.sequence === 0 && log.entry(3)?.operation.kind === 'configure'
   const all = entries(log.after(skips ? 2 : log.base.sequence, Number.POSITIVE_INFINITY))

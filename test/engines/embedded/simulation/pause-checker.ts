@@ -123,7 +123,7 @@ class Pauses implements SimulationObserver {
   }
 
   #checkTotal({ name, replica }: SimulatedProcess): void {
-    if (!replica.ready || !replica.requests.isEmpty) this.#fail(`${name} has not recovered from the pauses`)
+    if (!replica.status.ready || !replica.requests.isEmpty) this.#fail(`${name} has not recovered from the pauses`)
     const entry = replica.table.read(COUNTER)
     const total = entry === undefined ? 0 : Number(decode(entry.bytes))
     const { acknowledged, rejected } = this.#report

@@ -1,5 +1,4 @@
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
-import { LogLeader } from '../../../../src/engines/embedded/replication/replica/log-leader.ts'
 import { Random } from '../../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from './simulated-process.ts'
@@ -91,10 +90,8 @@ class ReadSchedule implements SimulationObserver {
 
   started(process: SimulatedProcess): void {
     if (!this.#options.trustsLease) return
-    process.replica.readIndexFor = (node, query) => {
-      const leader: LogLeader | undefined = Reflect.get(process.replica, 'leading')
-      return leader && LogLeader.prototype.readIndexFor.call(leader, node, query)
-    }
+    const { replica } = process
+    replica.readIndexFor = (node) => (replica.leading?.sequencer.isComplete(node) ? replica.log.last : undefined)
   }
 
   settled(_process: SimulatedProcess, _request: number, { version }: Outcome): void {

@@ -304,7 +304,7 @@ export class RoleCluster implements SimulationObserver {
     // As an `ExitWatcher` does.
     const client = process.replica.peers.get(peer)?.client
     if (!this.#isOneMachine || client === undefined || this.simulation.processes.get(peer)?.client === client) return
-    this.simulation.at(2, () => this.simulation.handle(process, (now) => process.replica.peerExited(peer, client, now)))
+    this.simulation.at(2, () => this.simulation.handle(process, (now) => process.replica.peerExited(client, now)))
   }
 }
 

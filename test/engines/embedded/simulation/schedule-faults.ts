@@ -346,7 +346,7 @@ export class ScheduleFaults {
       this.#running.some(({ replica }) => replica.peers.get(name)?.client === client)
     if (lost.some(isKnown)) return false
 
-    const ids = new Set(['', ...[victim, ...lost].flatMap(({ replica }) => replica.copyIds)])
+    const ids = new Set(['', ...[victim, ...lost].flatMap(({ replica }) => replica.copy.ids)])
     const survives = (set: readonly VoterInfo[], _index: number, sets: readonly unknown[]): boolean => {
       const left = set.filter(({ copy }) => !ids.has(copy)).length
       // The pair rule helps only the survivor itself. It must not restart, or need the vote of a node with a longer log.

@@ -141,7 +141,7 @@ export class ScriptedCluster {
   }
 
   #receive({ replica }: ScriptedNode, from: string, event: Channel['queue'][number]): void {
-    if (event === 'up') replica.peerUp(from)
+    if (event === 'up') replica.handshake.greet(from)
     else if (event === 'down') replica.peerDown(from, this.now)
     else replica.receive(from, event, this.now)
   }

@@ -3,7 +3,7 @@ import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/embe
 import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import type { SimulatedFounding } from './founding.ts'
@@ -38,11 +38,13 @@ interface Surroundings {
 }
 
 /** A replica also checks its election timeout after each message. A script that holds back a node's timers holds that too. */
-class ScriptedReplica extends VoterReplica {
+class ScriptedReplica extends Replica {
   hasOverdueTimers = false
 
-  protected override tickElection(): void {
-    if (!this.hasOverdueTimers) super.tickElection()
+  constructor(options: Replica['options']) {
+    super(options)
+    const startIfDue = this.election.startIfDue.bind(this.election)
+    this.election.startIfDue = () => (this.hasOverdueTimers ? undefined : startIfDue())
   }
 }
 
@@ -72,7 +74,7 @@ export class ScriptedNode {
     this.replica = this.#createReplica()
 
     const saved = options.disk?.load()
-    if (saved !== undefined) this.replica.restore(saved)
+    if (saved !== undefined) this.replica.lineage.restore(saved)
     this.replica.actions = []
 
     const log = (_data: object, message?: string): void => cluster.report(name, `logs "${message}"`)

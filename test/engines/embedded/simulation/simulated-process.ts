@@ -7,7 +7,7 @@ import type { CacheLimits } from '../../../../src/engines/embedded/replication/l
 import type { LogEntry, Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'
-import type { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import type { SimulatedDisk } from './simulated-disk.ts'
 
 /** Breaks a simulated cluster, to test that the checks notice it. */
@@ -19,7 +19,7 @@ export interface Mutation {
   /** Changes a save before it is written. */
   readonly save?: (save: PendingSave) => PendingSave
   /** Changes a new replica. */
-  readonly patch?: (replica: VoterReplica) => void
+  readonly patch?: (replica: Replica) => void
 }
 
 /** A save that has not reached the disk yet. */
@@ -84,7 +84,7 @@ export class SimulatedProcess {
   readonly name: string
   /** The incarnation of the store, as in its requests. */
   readonly client: string
-  readonly replica: VoterReplica
+  readonly replica: Replica
   readonly changes: ChangeQueue
   readonly reads: ReadIndex
   readonly rate: number
@@ -114,7 +114,7 @@ export class SimulatedProcess {
   constructor(
     name: string,
     client: string,
-    replica: VoterReplica,
+    replica: Replica,
     rate: number,
     offset: number,
     observer: SimulationObserver,

@@ -389,7 +389,7 @@ class Schedule implements SimulationObserver {
 
   #checkFormed(): void {
     for (const { name, replica } of this.#simulation.processes.values()) {
-      if (!replica.ready) this.#fail(`${name} is not ready after ${STARTUP} ms`)
+      if (!replica.status.ready) this.#fail(`${name} is not ready after ${STARTUP} ms`)
     }
   }
 

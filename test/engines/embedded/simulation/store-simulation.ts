@@ -7,7 +7,7 @@ import { isReadMessage } from '../../../../src/engines/embedded/read-index.ts'
 import type { ReplicaAction } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Increment, Operation } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
-import { VoterReplica } from '../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import { Replica } from '../../../../src/engines/embedded/replication/raft/replica.ts'
 import { Random } from '../../../support/random.ts'
 import { type LinksHost, SimulatedLinks } from '../../../support/simulated-links.ts'
 import { SimulatedFounding } from './founding.ts'
@@ -106,7 +106,7 @@ export class StoreSimulation {
     const disk = given === undefined ? (durable ? ownDisk() : undefined) : (given ?? undefined)
     const found = disk?.load()
     const saved = mutation?.load === undefined ? found : mutation.load(found, name)
-    const replica = new VoterReplica({
+    const replica = new Replica({
       self: name,
       client,
       members,
@@ -136,7 +136,7 @@ export class StoreSimulation {
       return apply(entry)
     }
 
-    if (saved !== undefined) replica.restore(saved)
+    if (saved !== undefined) replica.lineage.restore(saved)
     replica.actions = []
     if (this.options.compares) this.#patched.watch(process)
 
@@ -172,8 +172,8 @@ export class StoreSimulation {
   }
 
   /** Gives a process the proof that another one has exited. */
-  prove(process: SimulatedProcess, { client, name }: SimulatedProcess): void {
-    this.handle(process, (now) => process.replica.peerExited(name, client, now))
+  prove(process: SimulatedProcess, { client }: SimulatedProcess): void {
+    this.handle(process, (now) => process.replica.peerExited(client, now))
   }
 
   loseDisk(name: string): void {
@@ -201,9 +201,9 @@ export class StoreSimulation {
       if (!process.diskFailed) return
       process.diskFailed = false
       process.saves = []
-      if (hasRoomForTable || process.replica.backlogBytes === Number.POSITIVE_INFINITY)
+      if (hasRoomForTable || process.replica.persistence.backlogBytes === Number.POSITIVE_INFINITY)
         process.replica.saveSnapshot(now)
-      else process.replica.saveBacklog()
+      else process.replica.persistence.resume()
     })
   }
 
@@ -412,7 +412,7 @@ export class StoreSimulation {
     return (run) =>
       this.handle(process, (now) =>
         run({
-          up: (peer) => process.replica.peerUp(peer),
+          up: (peer) => process.replica.handshake.greet(peer),
           down: (peer) => {
             this.#observer.down(process, peer)
             process.replica.peerDown(peer, now)

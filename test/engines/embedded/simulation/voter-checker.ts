@@ -169,7 +169,8 @@ class VoterSchedule implements SimulationObserver {
   #lookAround(): void {
     for (const process of this.#all) {
       const { machine } = process.replica.options.profile
-      const isAwaited = ({ client }: SimulatedProcess): boolean => process.replica.awaitsExitOf(client)
+      const isAwaited = ({ client }: SimulatedProcess): boolean =>
+        process.replica.voters.all.some((voter) => voter.client === client)
       for (const other of this.#ended) {
         if (other.replica.options.profile.machine === machine && isAwaited(other))
           this.#simulation.prove(process, other)
@@ -191,20 +192,20 @@ class VoterSchedule implements SimulationObserver {
   #inherit(process: SimulatedProcess, machine: string): void {
     const { replica } = process
     const simulation = this.#simulation
-    if (!replica.needsVotes || this.#inheriting.has(process)) return
+    if (!replica.status.needsVotes || this.#inheriting.has(process)) return
     const isFit = ({ disk, heir }: Directory): boolean => {
       const saved = disk.load()
-      if (saved === undefined || (heir !== undefined && !replica.copyIds.includes(heir))) return false
-      return replica.compareCopy(saved) === 'same'
+      if (saved === undefined || (heir !== undefined && !replica.copy.ids.includes(heir))) return false
+      return replica.lineage.compareCopy(saved) === 'same'
     }
     const directory = this.#freeDirectories(machine).find(isFit)
     const saved = directory?.disk.load()
     if (directory === undefined || saved === undefined) return
 
-    const [ownId] = replica.copyIds
-    const { client, ids = [] } = replica.copyOf(saved) ?? {}
-    const save = (next: () => void): void => replica.inherit(saved, next)
-    const record = (next: () => void): void => replica.addCopyIds(ids, client, next)
+    const [ownId] = replica.copy.ids
+    const { client, ids = [] } = replica.lineage.copyOf(saved) ?? {}
+    const save = (next: () => void): void => replica.lineage.inherit(saved, next)
+    const record = (next: () => void): void => replica.lineage.addCopyIds(ids, client, next)
     const retire = (next: () => void): void => {
       directory.heir = ownId
       next()
@@ -225,7 +226,7 @@ class VoterSchedule implements SimulationObserver {
     }
     const run = (index: number): void => {
       const step = steps[index]
-      if (isOver || replica.copyIds[0] !== ownId) return finish()
+      if (isOver || replica.copy.ids[0] !== ownId) return finish()
       if (step === undefined) {
         Object.assign(directory, { disk: new SimulatedDisk(), heir: undefined })
         this.#count('inherited')
@@ -327,7 +328,7 @@ class VoterSchedule implements SimulationObserver {
     process.held.unshift({
       run: () => {
         this.#simulation.handle(process, (now) => {
-          process.replica.loseCopy()
+          process.replica.lineage.loseCopy()
           process.replica.diskFailed(now)
         })
         this.#simulation.at(100, () => this.#simulation.repairDisk(process))
@@ -364,12 +365,14 @@ class VoterSchedule implements SimulationObserver {
   #recover(contact: SimulatedProcess): void {
     const reachable = this.#all.filter((it) => it === contact || contact.replica.peers.has(it.name))
     const isHealthy = ({ paused, diskFailed, replica }: SimulatedProcess): boolean =>
-      !paused && !diskFailed && replica.split === undefined && replica.isLeaderlessFor(0)
+      !paused && !diskFailed && replica.lineage.split === undefined && replica.status.isLeaderlessFor(0)
     if (!reachable.every(isHealthy)) return
 
-    const latest = reachable.reduce((a, b) => (b.replica.lastEntry.compare(a.replica.lastEntry) > 0 ? b : a))
+    const latest = reachable.reduce((a, b) =>
+      b.replica.lineage.lastEntry.compare(a.replica.lineage.lastEntry) > 0 ? b : a,
+    )
     this.#count('recovered')
-    this.#simulation.handle(latest, (now) => latest.replica.recover(now))
+    this.#simulation.handle(latest, (now) => latest.replica.lineage.recover(now))
   }
 
   // The end
@@ -399,7 +402,9 @@ class VoterSchedule implements SimulationObserver {
     if (!this.#isWritable) {
       const isIntact = this.#durableShare === 1 && !this.#options.splits && this.#acknowledged.length > 0
       if (isIntact) this.#fail(`every directory is back, but ${this.#describe()}`)
-      const contact = this.#all.find(({ replica }) => replica.split === undefined && replica.leader === undefined)
+      const contact = this.#all.find(
+        ({ replica }) => replica.lineage.split === undefined && replica.leader === undefined,
+      )
       if (contact !== undefined && !this.#all.some(({ replica }) => replica.acceptsWrites)) this.#recover(contact)
       this.#runUntil(() => this.#isWritable)
     }
@@ -424,19 +429,20 @@ class VoterSchedule implements SimulationObserver {
   }
 
   get #isWritable(): boolean {
-    const active = this.#all.filter(({ replica }) => replica.split === undefined)
+    const active = this.#all.filter(({ replica }) => replica.lineage.split === undefined)
     return active.every(
-      ({ replica }) => replica.ready && replica.leader !== undefined && replica.leader === active[0]?.replica.leader,
+      ({ replica }) =>
+        replica.status.ready && replica.leader !== undefined && replica.leader === active[0]?.replica.leader,
     )
   }
 
   #checkNothingLost(): void {
-    const leaders = this.#all.filter(({ replica }) => replica.acceptsWrites && replica.isCurrent)
+    const leaders = this.#all.filter(({ replica }) => replica.acceptsWrites && replica.status.isCurrent)
     if (leaders.length > 1) this.#fail(`connected nodes keep two histories: ${this.#describe()}`)
     // A node that has only just lost its leader gives no reason yet.
     const silent = new Set(this.#all)
     this.#runUntil(() => {
-      for (const process of silent) if (process.replica.leader ?? process.replica.missing) silent.delete(process)
+      for (const process of silent) if (process.replica.leader ?? process.replica.status.missing) silent.delete(process)
       return silent.size === 0
     })
     for (const { client } of silent) this.#fail(`${client} gives no reason`)
@@ -448,7 +454,9 @@ class VoterSchedule implements SimulationObserver {
   }
 
   #describe(): string {
-    return this.#all.map(({ client, replica }) => `${client} is ${replica.role} (${replica.missing})`).join('; ')
+    return this.#all
+      .map(({ client, replica }) => `${client} is ${replica.status.role} (${replica.status.missing})`)
+      .join('; ')
   }
 
   // Events

@@ -3,7 +3,7 @@ import type { ValueReader } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../../store/engine/version.ts'
 import type { CacheLimits } from './eviction.ts'
 import type { LogBounds, LogEntry, Outcome } from './log.ts'
-import type { FullTransferReason, LeaseVerdict, RefusalCode, ReplicaMessage } from './messages.ts'
+import type { FullTransferReason, LeaseVerdict, NodeProfile, RefusalCode, ReplicaMessage } from './messages.ts'
 import type { Snapshot, TableState } from './snapshot.ts'
 import type { TableEvent } from './table.ts'
 
@@ -74,7 +74,7 @@ export type ReplicaAction =
   | ({ readonly kind: 'full-transfer' } & FullTransfer)
   /** This copy has met another history, and has given up its own without losing a persistent write. */
   | { readonly kind: 'yielded'; readonly leader: string }
-  /** See `Replica.split`. */
+  /** See `Lineage.split`. */
   | { readonly kind: 'split'; readonly reason: string }
   /** This node has founded a store. */
   | { readonly kind: 'founded' }
@@ -104,6 +104,13 @@ export interface ReplicaOptions {
    * any node.
    */
   readonly loader: readonly string[] | undefined
+  /** The public `members` option. Without it, the leader chooses the voters. */
+  readonly members: readonly string[] | undefined
+  readonly profile: NodeProfile
+  /** When the store was opened, in milliseconds since 1970. */
+  readonly openedAt: number
+  /** A guest never votes, and never founds a store. */
+  readonly isGuest: boolean
   readonly heartbeat: number
   readonly lease: number
   /** Returns wall-clock time minus monotonic time, in milliseconds. Changes when the wall clock is adjusted. */

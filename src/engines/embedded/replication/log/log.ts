@@ -81,11 +81,6 @@ export class VersionVector {
     return isFull && [...this.#terms.values()].every((term) => compareTerms(term, version) > 0)
   }
 
-  coversAll(versions: Iterable<Readonly<TermProgress>>): boolean {
-    for (const version of versions) if (!this.covers(version)) return false
-    return true
-  }
-
   /** Returns a copy of the components, in no particular order. */
   copy(): TermProgress[] {
     return Array.from(this.#terms.values(), (component) => ({ ...component }))
@@ -349,7 +344,7 @@ export class Log {
   }
 
   /** Returns the entries after `index` that fit in `bytes`. The first entry is included even if it is larger. */
-  after(index: number, bytes: number, lastIndex = Number.POSITIVE_INFINITY): LogEntry[] {
+  after(index: number, bytes = Number.POSITIVE_INFINITY, lastIndex = Number.POSITIVE_INFINITY): LogEntry[] {
     let end = index - this.#base.sequence + this.#dropped
     const start = end
     const limit = Math.min(this.#entries.length, start + lastIndex - index)

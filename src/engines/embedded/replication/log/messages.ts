@@ -304,6 +304,9 @@ export interface Bye {
   readonly kind: 'bye'
 }
 
+/** What a client sends to the leader. */
+export type ClientMessage = Submit | LeaseRequest | LeaseEnd | Used
+
 export type ReplicaMessage =
   | Hello
   | Append
@@ -316,13 +319,10 @@ export type ReplicaMessage =
   | Compare
   | CompareReply
   | SnapshotReceived
-  | Submit
+  | ClientMessage
   | Refused
-  | LeaseRequest
   | LeaseAnswer
-  | LeaseEnd
   | LeaseLost
-  | Used
   | ValueRequest
   | ValueAnswer
   | ReadIndexRequest

@@ -7,17 +7,6 @@ const PROMOTION_DELAY_MS = 30_000
 /** How many replaced stores, and how many earlier processes, a copy remembers. */
 const MAX_REMEMBERED = 16
 
-/** Options of a Raft replica. */
-export interface VoterOptions extends ReplicaOptions {
-  /** The public `members` option. Without it, the leader chooses the voters. */
-  readonly members: readonly string[] | undefined
-  readonly profile: NodeProfile
-  /** When the store was opened, in milliseconds since 1970. */
-  readonly openedAt: number
-  /** A guest never votes, and never founds a store. */
-  readonly isGuest: boolean
-}
-
 /** The identity of one node's data, and whether that node wants a vote. */
 export class Copy {
   readonly name: string
@@ -38,10 +27,10 @@ export class Copy {
   isEligible = false
   /** This node is giving up its vote. */
   isLeaving = false
-  readonly #options: VoterOptions
+  readonly #options: ReplicaOptions
   #lastId = 0
 
-  constructor(options: VoterOptions) {
+  constructor(options: ReplicaOptions) {
     this.name = options.self
     this.#options = options
     this.ids = [this.#newId()]

@@ -1,26 +1,13 @@
-import type { LeaderLossReason } from '../log/actions.ts'
 import type { Configuration, VoterInfo } from '../log/configuration.ts'
 import type { Operation } from '../log/log.ts'
 import type { FollowerProgress, Followers } from '../replica/followers.ts'
-import type { LeaderContext } from '../replica/log-leader.ts'
-import type { TickScheduler } from '../replica/tick-scheduler.ts'
-import { type Copy, toVoter, type VoterOptions } from './copy.ts'
+import { toVoter } from './copy.ts'
 import type { LeadershipCheck } from './leadership-check.ts'
+import type { ReplicaState } from './replica-state.ts'
 import { chooseVoters, type FitNode } from './voter-choice.ts'
-import type { Voters } from './voters.ts'
 
 /** Minimum time before a busy leader hands over, so that leadership does not circle among nodes that are all busy. */
 const BUSY_HANDOVER_DELAY_MS = 60_000
-
-/** The parts of a `VoterReplica` that a {@link Succession} uses. */
-export interface SuccessionContext extends LeaderContext {
-  readonly options: VoterOptions
-  readonly copy: Copy
-  readonly voters: Voters
-  readonly ticks: TickScheduler
-  updateVoters(configuration: Configuration): void
-  transferLeadership(successor: string, reason: LeaderLossReason): void
-}
 
 /**
  * A leader's decisions about who votes and who leads next.
@@ -35,10 +22,10 @@ export interface SuccessionContext extends LeaderContext {
 export class Succession {
   /** Something has happened that may change a decision. */
   isReviewDue = true
-  readonly #replica: SuccessionContext
+  readonly #replica: ReplicaState
   readonly #followers: Followers
-  readonly #check: LeadershipCheck
   readonly #append: (operation: Operation) => void
+  readonly #check: LeadershipCheck
   readonly #since: number
   #transfer: { readonly to: string; readonly until: number } | undefined
   /** After a transfer has timed out, requests get their turn before the next attempt. */
@@ -47,15 +34,15 @@ export class Succession {
   #round: number | undefined
 
   constructor(
-    replica: SuccessionContext,
+    replica: ReplicaState,
     followers: Followers,
     check: LeadershipCheck,
     append: (operation: Operation) => void,
   ) {
-    this.#check = check
     this.#replica = replica
     this.#followers = followers
     this.#append = append
+    this.#check = check
     this.#since = replica.now
   }
 
@@ -125,10 +112,10 @@ export class Succession {
 
   /** The followers that can lead, the preferred ones first. A loader can, even without a vote. */
   get #candidates(): string[] {
-    const { options, voters } = this.#replica
+    const { now, options, voters } = this.#replica
     return [...this.#followers]
       .filter(([name]) => voters.names.has(name) || options.loader?.includes(name))
-      .filter(([, follower]) => follower.hasCaughtUp && this.#responds(follower))
+      .filter(([, follower]) => follower.hasCaughtUp && follower.responds(now, options.lease))
       .sort(([a, first], [b, second]) => this.#rank(a) - this.#rank(b) || second.matchIndex - first.matchIndex)
       .map(([name]) => name)
   }
@@ -140,13 +127,13 @@ export class Succession {
   }
 
   get #fitNodes(): FitNode[] {
-    const { copy, peers, voters } = this.#replica
+    const { copy, now, options, peers, voters } = this.#replica
     const { isEligible, isLeaving, voter } = copy
     const fit: FitNode[] = [{ voter, isVoter: voters.includesSelf, isEligible, isLeaving }]
 
     for (const [name, follower] of this.#followers) {
       const status = peers.get(name)
-      if (status === undefined || !this.#responds(follower)) continue
+      if (status === undefined || !follower.responds(now, options.lease)) continue
 
       // A voter keeps its vote while it catches up, or has yet to answer this leader, but not with a failed disk.
       const isVoter = voters.names.has(name)
@@ -171,11 +158,6 @@ export class Succession {
     this.#round ??= this.#check.begin()
     const round = this.#round
     return this.#hasMajority(set, (it) => (it.isVoter ? this.#check.confirmedBy(it) >= round : it.hasReplied))
-  }
-
-  #responds({ followedAt, lastContact }: FollowerProgress): boolean {
-    const { now, options } = this.#replica
-    return now - Math.max(followedAt, lastContact) < options.lease
   }
 
   #configure(configuration: Configuration): void {

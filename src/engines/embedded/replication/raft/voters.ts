@@ -46,6 +46,11 @@ export class Voters {
     return this.names.has(this.#copy.name)
   }
 
+  /** The connected voters are a quorum. */
+  get hasQuorum(): boolean {
+    return this.isQuorum(() => true)
+  }
+
   /** The names of the voters whose copies no connected node has. */
   get missing(): string[] {
     return [...new Set(this.all.filter((voter) => this.holderOf(voter) === undefined).map(({ name }) => name))].sort()

@@ -195,18 +195,14 @@ export class ClientRequests {
   /**
    * Reports writes that have reached their durability, and leases whose values have arrived.
    *
-   * @param storedTo returns the highest log index that has the given durability
+   * @param allIndex see `Replica.allIndex`. Every other durability is reached when the write is applied
    */
-  settle(storedTo: (durability: Durability) => number, lastApplied: Version): void {
-    if (this.#applied.size > 0) {
-      const reached = { local: storedTo('local'), majority: storedTo('majority'), all: storedTo('all') }
-      for (const request of this.#applied) {
-        const write = this.#writes.get(request) as PendingWrite
-        const { outcome, written, index, durability } = write
-        if (outcome === undefined || reached[durability] < index) continue
-        this.forget(request)
-        this.#emit({ kind: 'settled', request, outcome, written })
-      }
+  settle(lastApplied: Version, allIndex: number): void {
+    for (const request of this.#applied) {
+      const { outcome, written, index, durability } = this.#writes.get(request) as PendingWrite
+      if (outcome === undefined || (durability === 'all' ? allIndex : lastApplied.sequence) < index) continue
+      this.forget(request)
+      this.#emit({ kind: 'settled', request, outcome, written })
     }
     for (const [request, version] of this.#awaitingValue) {
       if (lastApplied.compare(version) < 0) continue

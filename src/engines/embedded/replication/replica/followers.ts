@@ -1,7 +1,7 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import type { LeaderComparison } from '../log/comparison.ts'
 import type { Log } from '../log/log.ts'
-import type { Append, DifferencesPart, SnapshotPart } from '../log/messages.ts'
+import type { Append, CompareReply, DifferencesPart, SnapshotPart } from '../log/messages.ts'
 import type { Snapshot } from '../log/snapshot.ts'
 import { HeldRequests } from './held-requests.ts'
 
@@ -24,7 +24,7 @@ interface SentEntries {
 }
 
 /** A snapshot for a follower. */
-export interface Copy {
+export interface FollowerCopy {
   readonly snapshot: Snapshot
   /** Finds the entries that the follower lacks. Without it, all entries are sent. */
   readonly comparison?: LeaderComparison | undefined
@@ -64,7 +64,7 @@ export class FollowerProgress {
   /** Whether the follower's event loop is free enough for it to lead. */
   isResponsive = false
   /** When the leader began to replicate to the follower. */
-  followedAt = Number.NEGATIVE_INFINITY
+  #followedAt = Number.NEGATIVE_INFINITY
   /** The highest index that may be sent. */
   sendLimit = Number.POSITIVE_INFINITY
   /** The follower has caught up once it has stored this index. */
@@ -138,7 +138,7 @@ export class FollowerProgress {
   }
 
   followed(now: number, catchUpIndex: number): void {
-    this.followedAt = now
+    this.#followedAt = now
     this.#catchUpIndex = catchUpIndex
     this.awaitReply(catchUpIndex)
   }
@@ -147,6 +147,11 @@ export class FollowerProgress {
   setStoring(isStoring: boolean): void {
     if (isStoring && !this.isStoring) this.matchIndex = 0
     this.isStoring = isStoring
+  }
+
+  /** Whether the follower has been in contact within a lease, or is too new to tell. */
+  responds(now: number, leaseMs: number): boolean {
+    return now - Math.max(this.#followedAt, this.lastContact) < leaseMs
   }
 
   contacted(now: number): void {
@@ -174,7 +179,7 @@ export class FollowerProgress {
   }
 
   /** Sends a snapshot instead of entries. */
-  #sendSnapshot({ snapshot, comparison }: Copy): void {
+  #sendSnapshot({ snapshot, comparison }: FollowerCopy): void {
     this.close()
     this.#transfer = { snapshot, comparison, kind: 'snapshot', nextPart: 0, acknowledgedPart: -1 }
     this.requested(snapshot.lastIncluded.sequence, true)
@@ -229,6 +234,10 @@ export class FollowerProgress {
     this.#resetWindow()
   }
 
+  compareReplyReceived({ id, step }: CompareReply): void {
+    if (this.comparison?.id === id) this.comparison.receive(step)
+  }
+
   partReceived(id: number, index: number): void {
     const transfer = this.#transfer
     if (transfer?.snapshot.id !== id || index >= transfer.nextPart) return
@@ -267,7 +276,7 @@ export class FollowerProgress {
     log: Log,
     head: AppendHead,
     heartbeat: boolean,
-    takeSnapshot: () => Copy,
+    takeSnapshot: () => FollowerCopy,
   ): Generator<Append | SnapshotPart | DifferencesPart, void, undefined> {
     if (this.#transfer === undefined && (this.#diverged || log.at(this.#nextIndex - 1) === undefined)) {
       this.#diverged = false

@@ -1,6 +1,17 @@
-import type { ReplicaAction, ReplicaMeta } from '../log/actions.ts'
-import type { LogEntry } from '../log/log.ts'
+import type { ReplicaAction, ReplicaMeta, ReplicaOptions } from '../log/actions.ts'
+import type { Log, LogEntry } from '../log/log.ts'
 import type { Snapshot } from '../log/snapshot.ts'
+import type { Table } from '../log/table.ts'
+
+/** The parts of a replica that are saved. */
+interface SavedReplica {
+  readonly options: Pick<ReplicaOptions, 'durable'>
+  readonly log: Log
+  readonly table: Table
+  emit(action: ReplicaAction): void
+}
+
+type SaveAction = Extract<ReplicaAction, { kind: 'save' }>
 
 /** How a disk has stopped working: an operation has returned an error, or has not returned at all. */
 export type DiskFault = 'failed' | 'stalled'
@@ -18,9 +29,9 @@ export class Persistence {
   disk: 'working' | 'unused' | DiskFault = 'working'
   /** Nothing may be written: see {@link stop}. */
   isStopped = false
+  readonly #replica: SavedReplica
   readonly #durable: boolean
   readonly #meta: () => ReplicaMeta
-  readonly #emit: (action: ReplicaAction) => void
   readonly #saving: { readonly id: number; index: number }[] = []
   readonly #callbacks: { readonly id: number; readonly run: () => void }[] = []
   #lastId = 0
@@ -29,20 +40,20 @@ export class Persistence {
   /** The ID of the save that ends a fault. Undefined until that save starts. */
   #rewriteId: number | undefined
 
-  constructor(durable: boolean, meta: () => ReplicaMeta, emit: (action: ReplicaAction) => void) {
-    this.#durable = durable
+  constructor(replica: SavedReplica, meta: () => ReplicaMeta) {
+    this.#replica = replica
+    this.#durable = replica.options.durable
     this.#meta = meta
-    this.#emit = emit
   }
 
   get isWorking(): boolean {
     return this.disk === 'working'
   }
 
-  /** The log up to this index was read from the disk. */
-  restored(index: number): void {
-    this.savedIndex = index
-    this.#emittedIndex = index
+  /** The whole log was read from the disk. */
+  restored(): void {
+    this.savedIndex = this.#replica.log.last.sequence
+    this.#emittedIndex = this.savedIndex
   }
 
   /** Records that this save and all earlier saves are on disk. Returns whether `savedIndex` advanced. */
@@ -101,14 +112,21 @@ export class Persistence {
    *
    * @param commits whether this node is a quorum by itself
    */
-  saveLog(last: number, after: (index: number) => readonly LogEntry[], commits = false): boolean {
+  saveLog(commits = false): boolean {
+    const { log } = this.#replica
     if (!this.#durable) {
-      if (this.savedIndex === last) return false
-      this.restored(last)
+      if (this.savedIndex === log.last.sequence) return false
+      this.restored()
       return true
     }
-    if (!this.#canSave || this.#emittedIndex === last) return false
-    this.#save(undefined, undefined, after(this.#emittedIndex), last, commits)
+    if (this.#canSave && this.#emittedIndex !== log.last.sequence) {
+      this.#save({
+        meta: undefined,
+        state: undefined,
+        entries: log.after(this.#emittedIndex),
+        ...(commits && { commits }),
+      })
+    }
     return false
   }
 
@@ -116,29 +134,43 @@ export class Persistence {
   saveMeta(then: () => void): void {
     if (!this.#durable) return then()
     if (!this.isWorking) return
-    const id = this.#save(this.#meta(), undefined, [], this.#emittedIndex)
+    const id = this.#save({ meta: this.#meta(), state: undefined, entries: [] }, this.#emittedIndex)
     this.#callbacks.push({ id, run: then })
   }
 
-  /** Saves the table after a snapshot has replaced it. `entries` are the log entries that follow the snapshot. */
-  replaced(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
+  /** Saves the full state after a snapshot has replaced the table. */
+  replaced(): void {
     for (const save of this.#saving) save.index = 0
     this.savedIndex = 0
-    if (!this.#durable) this.restored(last)
-    else if (this.#canSave) this.#save(this.#meta(), takeSnapshot(), entries, last)
-    else this.#emittedIndex = last
+    if (!this.#durable) this.restored()
+    else if (this.#canSave) this.#save(this.checkpoint())
+    else this.#emittedIndex = this.#replica.log.last.sequence
   }
 
   /** Rewrites the full state, so that no older file is needed. Clears a disk failure once the save completes. */
-  renew(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
+  renew(): void {
     if (this.isStopped) return
     if (!this.isWorking) this.#rewriteId = this.#lastId + 1
-    this.replaced(takeSnapshot, entries, last)
+    this.replaced()
   }
 
-  /** Like {@link renew}, but keeps the files. `entries` are all log entries after `savedIndex`. */
-  resume(entries: readonly LogEntry[], last: number): void {
-    if (!this.isStopped) this.#rewriteId = this.#save(this.#meta(), undefined, entries, last)
+  /** Like {@link renew}, but continues the log, which takes less space. The log must have all entries that the disk lacks. */
+  resume(): void {
+    if (this.isStopped) return
+    const entries = this.#replica.log.after(this.savedIndex)
+    this.#rewriteId = this.#save({ meta: this.#meta(), state: undefined, entries })
+  }
+
+  /** The size of the log entries that the disk lacks. Infinite if it needs the full state. */
+  get backlogBytes(): number {
+    const { log } = this.#replica
+    return this.savedIndex > 0 && log.at(this.savedIndex) ? log.bytesAfter(this.savedIndex) : Number.POSITIVE_INFINITY
+  }
+
+  /** Returns the full state for a new log file, so that older files can be deleted. */
+  checkpoint(): { readonly meta: ReplicaMeta; readonly state: Snapshot; readonly entries: readonly LogEntry[] } {
+    const { log, table } = this.#replica
+    return { meta: this.#meta(), state: table.snapshot(), entries: log.after(table.lastApplied.sequence) }
   }
 
   /** The log was truncated after this index. */
@@ -152,15 +184,10 @@ export class Persistence {
     return this.isWorking || this.#rewriteId !== undefined
   }
 
-  #save(
-    meta: ReplicaMeta | undefined,
-    state: Snapshot | undefined,
-    entries: readonly LogEntry[],
-    index: number,
-    commits = false,
-  ): number {
+  /** @param index the last entry that the disk has after this save */
+  #save(content: Omit<SaveAction, 'kind' | 'id'>, index = this.#replica.log.last.sequence): number {
     const id = ++this.#lastId
-    this.#emit({ kind: 'save', id, meta, state, entries, ...(commits && { commits }) })
+    this.#replica.emit({ kind: 'save', id, ...content })
     this.#saving.push({ id, index })
     this.#emittedIndex = index
     return id

@@ -28,11 +28,6 @@ export class SnapshotReceiver {
     return this.#comparison
   }
 
-  /** Whether a snapshot is arriving, or the leader is comparing tables in order to send one. */
-  get isReceiving(): boolean {
-    return this.#incoming !== undefined || this.#comparison !== undefined
-  }
-
   /** The entries that have arrived so far. */
   get entries(): IncomingSnapshot['entries'] | undefined {
     return this.#incoming?.entries

@@ -173,7 +173,7 @@ it('a comparison that takes longer than the lease is not restarted', { tags: ['l
   const steps = scene.sentMessages.flatMap((message) => (message.kind === 'compare' ? message.step.kind : []))
   expect(steps.filter((kind) => kind === 'start')).toHaveLength(1)
   expect(steps.filter((kind) => kind === 'alive').length).toBeGreaterThan(20)
-  expect(scene.process('c').replica.ready).toBe(true)
+  expect(scene.process('c').replica.status.ready).toBe(true)
 })
 
 it("a member that restarts from its directory within the leader's term is not ready before it has caught up", () => {
@@ -185,9 +185,9 @@ it("a member that restarts from its directory within the leader's term is not re
   change(scene)
 
   const { replica } = simulation.start('c')
-  for (let ms = 0; ms < 10_000 && !replica.ready; ms++) scene.run(1)
+  for (let ms = 0; ms < 10_000 && !replica.status.ready; ms++) scene.run(1)
 
-  expect(replica.ready).toBe(true)
+  expect(replica.status.ready).toBe(true)
   expect(replica.table.size).toBe(KEYS - 5)
 })
 

@@ -14,12 +14,6 @@ it('a term only advances, in whichever order its versions are added', () => {
   expect([vector.copy(), vector.highest]).toEqual([vectorOf('1a:5', '7b:4', '2c:1').copy(), 7])
 })
 
-it('a vector covers another only if it covers every term', () => {
-  const vector = vectorOf('1a:5', '2b:4')
-  const others = [vectorOf('1a:5'), vectorOf('1a:4', '2b:5')]
-  expect(others.map((other) => vector.coversAll(other.copy()))).toEqual([true, false])
-})
-
 it('only a full vector gives the benefit of the doubt, and only to a term before all of its own', () => {
   const full = vectorOf(...Array.from({ length: VersionVector.LIMIT }, (_, i) => `${i + 10}a:1`))
   expect(['9a:1', '10a:2', '10b:1'].map((version) => full.mayCover(at(version)))).toEqual([true, false, false])

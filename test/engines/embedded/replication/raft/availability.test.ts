@@ -1,10 +1,10 @@
 import { describe, expect, it, vi } from 'vitest'
 import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import { Replica } from '../../../../../src/engines/embedded/replication/raft/replica.ts'
 import { ROLE_PREFIX } from '../../../../../src/store/engine/role-rules.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { termLeader } from '../../../../../src/store/engine/version.ts'
-import { Driver, OPTIONS, only } from '../driver.ts'
+import { Driver, isReceiving, OPTIONS, only } from '../driver.ts'
 import { append, appended, at, entries, hello, put, snapshot, term } from '../peer-messages.ts'
 import { type DrivenVoter, startLeader, startVoter, vote } from './driven-voter.ts'
 
@@ -15,7 +15,7 @@ function without(a: DrivenVoter, ...peers: string[]): DrivenVoter {
 
 describe('the reason why a node is not ready', () => {
   it('names the absent voters if there is no quorum', () => {
-    expect(without(startVoter(), 'b', 'c').replica.missing).toMatch(
+    expect(without(startVoter(), 'b', 'c').replica.status.missing).toMatch(
       /^there is no quorum without b, c\. .*store recover/,
     )
   })
@@ -24,32 +24,32 @@ describe('the reason why a node is not ready', () => {
     const { replica } = without(startVoter(), 'b', 'c')
     const { configuration } = replica.voters
     replica.voters.update({ ...configuration, sets: configuration.sets.map((set) => set.toReversed()) })
-    expect(replica.missing).toMatch(/^there is no quorum without b, c\./)
+    expect(replica.status.missing).toMatch(/^there is no quorum without b, c\./)
   })
 
   it('is that a new store needs all members', () => {
-    const empty = new Driver(new VoterReplica({ ...OPTIONS, members: ['a', 'b', 'c'] }))
+    const empty = new Driver(new Replica({ ...OPTIONS, members: ['a', 'b', 'c'] }))
     empty.receive('b', hello('b', { storeId: undefined }))
-    expect(empty.replica.missing).toMatch(/^waiting for c: a store without data/)
+    expect(empty.replica.status.missing).toMatch(/^waiting for c: a store without data/)
   })
 
   it('is absent if the node only needs an election, until that has taken a lease', () => {
     const a = without(startVoter(), 'c')
-    expect(a.replica.missing).toBeUndefined()
+    expect(a.replica.status.missing).toBeUndefined()
     a.wait(5000)
-    expect(a.replica.missing).toMatch(/^too few of the voters b respond/)
+    expect(a.replica.status.missing).toMatch(/^too few of the voters b respond/)
   })
 
   it('names the last leader if only this node has lost it', () => {
     const a = without(startVoter(), 'b')
     a.wait(5000)
-    expect(a.replica.missing).toMatch(/^this node is not connected to b/)
+    expect(a.replica.status.missing).toMatch(/^this node is not connected to b/)
   })
 
   it('names a node with another history', () => {
     const a = without(startVoter(), 'c')
     a.receive('b', hello('b', { storeId: 'other' }))
-    expect(a.replica.missing).toMatch(/no quorum without b, c.* b has another history/)
+    expect(a.replica.status.missing).toMatch(/no quorum without b, c.* b has another history/)
   })
 })
 
@@ -86,7 +86,7 @@ describe('a follower', () => {
   it('is not ready under a leader that accepts no writes', () => {
     const a = startVoter()
     a.receive('b', append('1b', '1b:3', { acceptsWrites: false }))
-    expect(a.replica.ready).toBe(false)
+    expect(a.replica.status.ready).toBe(false)
   })
 
   it.each<[string, (a: DrivenVoter) => unknown]>([
@@ -96,9 +96,9 @@ describe('a follower', () => {
   ])('drops a partial snapshot when %s', (_name, event) => {
     const a = startVoter()
     a.receive('b', snapshot('1b', '1b:9', { last: undefined }))
-    expect(a.replica.receiver.isReceiving).toBe(true)
+    expect(isReceiving(a.replica.follower.receiver)).toBe(true)
     event(a)
-    expect(a.replica.receiver.isReceiving).toBe(false)
+    expect(isReceiving(a.replica.follower.receiver)).toBe(false)
   })
 
   it('compares its table only with the current leader', () => {

@@ -1,18 +1,17 @@
 // Node `a` of a store, and the messages that its peers can send it.
-import type { ReplicaMeta } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import type { ReplicaMeta, ReplicaOptions } from '../../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Operation } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import type { Vote, VoteRequest } from '../../../../../src/engines/embedded/replication/log/messages.ts'
-import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/copy.ts'
-import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import { Replica } from '../../../../../src/engines/embedded/replication/raft/replica.ts'
 import { Driver, OPTIONS } from '../driver.ts'
 import { appended, at, entries, hello, STORE_ID, term, voter } from '../peer-messages.ts'
 
-export type DrivenVoter = Driver<VoterReplica>
+export type DrivenVoter = Driver
 
 export const FIVE = ['a', 'b', 'c', 'd', 'e']
 
 /** The voters default to the members, and those to `a`, `b` and `c`. With `voters` alone, the store has no members. */
-type Options = Partial<VoterOptions> & { readonly voters?: readonly string[] }
+type Options = Partial<ReplicaOptions> & { readonly voters?: readonly string[] }
 
 /**
  * Starts `a`, connected to all voters. Its disk has the entries `1b:1` to `1b:3`, and the first two are committed. The first
@@ -23,8 +22,8 @@ export function startVoter({ voters, ...options }: Options = {}, meta: Partial<R
   const names = voters ?? members ?? []
   const configuration = { sets: [names.map((name) => voter(name))], isFixed: members !== undefined }
   const operation: Operation = { kind: 'configure', configuration }
-  const driver = new Driver(new VoterReplica({ ...OPTIONS, members, ...options }))
-  driver.replica.restore({
+  const driver = new Driver(new Replica({ ...OPTIONS, members, ...options }))
+  driver.replica.lineage.restore({
     meta: { currentTerm: term('1b'), copy: { storeId: STORE_ID, replaces: [], ids: ['a'], client: '' }, ...meta },
     state: undefined,
     entries: entries('1b:1', '1b:2', '1b:3').map((entry, i) => (i === 0 ? { ...entry, operation } : entry)),

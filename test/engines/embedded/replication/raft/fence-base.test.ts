@@ -1,30 +1,30 @@
 import { describe, expect, it } from 'vitest'
-import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/copy.ts'
-import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import type { ReplicaOptions } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import { Replica } from '../../../../../src/engines/embedded/replication/raft/replica.ts'
 import { toFencingToken, Version } from '../../../../../src/store/engine/version.ts'
 import { Driver, OPTIONS, only } from '../driver.ts'
 import { appended, put, term } from '../peer-messages.ts'
 import { type DrivenVoter, startLeader, startVoter, vote } from './driven-voter.ts'
 
 const NOW_MS = Date.UTC(2027, 0)
-const clockAt = (time: number): Partial<VoterOptions> => ({ wallOffset: () => time })
+const clockAt = (time: number): Partial<ReplicaOptions> => ({ wallOffset: () => time })
 const lastToken = ({ replica }: DrivenVoter) => toFencingToken(replica.table.lastApplied)
 
 /** @param last the end of a log that 1.x has written */
 function found(time: number, last?: Version): DrivenVoter {
-  const a = new Driver(new VoterReplica({ ...OPTIONS, ...clockAt(time) }))
+  const a = new Driver(new Replica({ ...OPTIONS, ...clockAt(time) }))
   if (last !== undefined) {
     const state = { lastIncluded: last, entries: new Map(), vector: [last], sessions: [] }
-    a.replica.restore({ meta: { currentTerm: last }, state, entries: [] })
+    a.replica.lineage.restore({ meta: { currentTerm: last }, state, entries: [] })
   }
-  a.replica.found(a.now)
+  a.replica.lineage.found(a.now)
   a.flush()
   return a
 }
 
 function recover(a: DrivenVoter): DrivenVoter {
   for (const peer of a.replica.nodes) a.disconnect(peer)
-  a.replica.recover(a.now)
+  a.replica.lineage.recover(a.now)
   a.flush()
   return a
 }
@@ -44,9 +44,9 @@ describe('fencing tokens increase', () => {
 
   it('across the first election of members that have run 1.x', () => {
     const last = new Version(2 ** 20, 'a', 500)
-    const a = new Driver(new VoterReplica({ ...OPTIONS, members: ['a'], ...clockAt(NOW_MS) }))
+    const a = new Driver(new Replica({ ...OPTIONS, members: ['a'], ...clockAt(NOW_MS) }))
     const state = { lastIncluded: last, entries: new Map(), vector: [last], sessions: [] }
-    a.replica.restore({ meta: { currentTerm: last, recovered: true }, state, entries: [], member: 'a' })
+    a.replica.lineage.restore({ meta: { currentTerm: last, recovered: true }, state, entries: [], member: 'a' })
     a.tick(0)
     expect(lastToken(a)).toBeGreaterThan(toFencingToken(last))
   })
@@ -58,8 +58,8 @@ describe('fencing tokens increase', () => {
 
   it('across a recovery on a machine whose clock is behind', () => {
     let time = NOW_MS
-    const a = new Driver(new VoterReplica({ ...OPTIONS, wallOffset: () => time }))
-    a.replica.found(a.now)
+    const a = new Driver(new Replica({ ...OPTIONS, wallOffset: () => time }))
+    a.replica.lineage.found(a.now)
     a.flush()
     const before = lastToken(a)
     time = 0
@@ -73,10 +73,10 @@ describe('fencing tokens increase', () => {
 
 it('a leader raises its tokens above a floor in a new term, without waiting for its own lease', () => {
   const a = startLeader()
-  a.replica.raiseFence(3)
+  a.replica.election.raiseFence(3)
   expect(a.flush()).toEqual([])
 
-  a.replica.raiseFence(2 ** 52)
+  a.replica.election.raiseFence(2 ** 52)
   const [request = expect.unreachable()] = only('vote-request', a.flush())
   expect(request.transferredFrom).toEqual(term('2a'))
   a.receive('b', { ...vote('3a'), term: request.term })

@@ -59,7 +59,7 @@ describe('a follower', () => {
     const a = startVoter()
     const isReadyAfter = (...message: Parameters<typeof append>) => {
       a.receive(termLeader(term(message[0])), append(...message))
-      return a.replica.ready
+      return a.replica.status.ready
     }
     expect(isReadyAfter('1b', '1b:3', { commitIndex: 4 })).toBe(false)
     expect(isReadyAfter('1b', '1b:3', { commitIndex: 4, entries: entries('1b:4') })).toBe(true)
@@ -162,6 +162,6 @@ it('a sole member whose disk fails serves what it has stored, but one of several
   const [sole, oneOfThree] = [startVoter({ members: ['a'] }), startVoter()]
   for (const peer of ['b', 'c']) oneOfThree.disconnect(peer)
   for (const a of [sole, oneOfThree]) a.failDisk()
-  expect([sole.replica.ready, sole.replica.table.lastApplied]).toEqual([true, sole.replica.log.last])
-  expect([oneOfThree.replica.ready, oneOfThree.replica.table.lastApplied]).toEqual([false, at('1b:2')])
+  expect([sole.replica.status.ready, sole.replica.table.lastApplied]).toEqual([true, sole.replica.log.last])
+  expect([oneOfThree.replica.status.ready, oneOfThree.replica.table.lastApplied]).toEqual([false, at('1b:2')])
 })

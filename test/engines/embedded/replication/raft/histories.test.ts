@@ -93,7 +93,7 @@ describe('a copy that meets another history', () => {
   it('joins it as a new copy if that loses nothing, and accepts even a shorter snapshot', () => {
     const a = startVoter()
     a.receive('x', rival())
-    expect([verdicts(a), a.replica.storeId, a.replica.copyIds.includes('a')]).toEqual([['yielded'], 'other', false])
+    expect([verdicts(a), a.replica.storeId, a.replica.copy.ids.includes('a')]).toEqual([['yielded'], 'other', false])
 
     a.receive('x', rival({ history: undefined }))
     a.receive('x', snapshot('1x', '1x:1'))
@@ -173,7 +173,7 @@ it.each([
   [true, 2],
 ])('a voter applies an entry on the strength of its own copy, unless it has lost that (%s)', (hasLost, applied) => {
   const a = startVoter()
-  if (hasLost) a.replica.loseCopy()
+  if (hasLost) a.replica.lineage.loseCopy()
   a.receive('b', append('1b', '1b:3', { entries: entries('1b:4'), commitIndex: 2, commitIfStored: 4 }))
   expect(a.replica.table.lastApplied.sequence).toBe(applied)
 })
@@ -182,10 +182,10 @@ describe("a clone of a running node's directory", () => {
   it('gives up its vote to that node', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
     const original = scene.process('b')
-    const [id] = original.replica.copyIds
+    const [id] = original.replica.copy.ids
     const clone = scene.simulation.start('d', { disk: original.disk?.clone() })
     scene.run(10_000)
-    expect([original.replica.copyIds.includes(id), clone.replica.copyIds.includes(id)]).toEqual([true, false])
+    expect([original.replica.copy.ids.includes(id), clone.replica.copy.ids.includes(id)]).toEqual([true, false])
     scene.expectEqual()
   })
 
@@ -212,14 +212,14 @@ describe('an heir whose log conflicts with the directory', () => {
   it('takes a committed entry instead of its own from a later term', () => {
     const a = startVoter({ durable: true })
     a.receive('c', append('3c', '1b:3', { termStart: 4, entries: entries('3c:4') }))
-    a.replica.inherit({ meta, state, entries: entries('2b:4'), commitIndex: 4 }, () => {})
+    a.replica.lineage.inherit({ meta, state, entries: entries('2b:4'), commitIndex: 4 }, () => {})
     expect(a.replica.table.lastApplied).toEqual(at('2b:4'))
   })
 
   it("keeps a committed entry instead of the directory's from a later term", () => {
     const a = startVoter({ durable: true })
     a.receive('b', append('2b', '1b:3', { termStart: 4, commitIndex: 4, entries: entries('2b:4') }))
-    a.replica.inherit({ meta, state, entries: entries('3c:4', '3c:5') }, () => {})
+    a.replica.lineage.inherit({ meta, state, entries: entries('3c:4', '3c:5') }, () => {})
     expect(a.replica.log.last).toEqual(at('2b:4'))
   })
 })

@@ -43,7 +43,7 @@ class Deploy {
       const back = simulation.now + 3000
       this.#writeUntil(name, () => simulation.now > back)
       const { replica } = simulation.start(name)
-      this.#writeUntil(name, () => replica.ready)
+      this.#writeUntil(name, () => replica.status.ready)
     }
   }
 
@@ -104,10 +104,10 @@ describe('a store with members', () => {
   it('names the members that are missing when it starts', () => {
     const scene = new Scene({ members: three, absent: ['b'] })
     const { replica } = scene.process('a')
-    expect(replica.missing).toBe('waiting for b: a store without data starts when all its members are connected')
+    expect(replica.status.missing).toBe('waiting for b: a store without data starts when all its members are connected')
     scene.simulation.start('b')
     scene.run(20_000)
-    expect(replica.missing).toBeUndefined()
-    expect(replica.ready).toBe(true)
+    expect(replica.status.missing).toBeUndefined()
+    expect(replica.status.ready).toBe(true)
   })
 })

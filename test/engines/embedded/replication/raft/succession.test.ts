@@ -92,8 +92,8 @@ describe('a leader that resigns', () => {
     acknowledge(a, 'b')
     expect(votersOf(a)).toBe('a,b,c->b,c')
     acknowledge(a, 'c')
-    expect([votersOf(a), successors(acknowledge(a, 'b')), a.replica.isHandingOver]).toEqual(['b,c', [], true])
-    expect([successors(acknowledge(a, 'c')).length, a.replica.isHandingOver]).toEqual([1, false])
+    expect([votersOf(a), successors(acknowledge(a, 'b')), a.replica.status.isHandingOver]).toEqual(['b,c', [], true])
+    expect([successors(acknowledge(a, 'c')).length, a.replica.status.isHandingOver]).toEqual([1, false])
   })
 
   it('holds requests until its successor has the whole log', () => {

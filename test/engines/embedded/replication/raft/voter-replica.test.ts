@@ -72,7 +72,7 @@ describe('a voter', () => {
     scene.run(30_000)
 
     expect(scene.loader()).toBeUndefined()
-    expect(scene.process('a').replica.missing).toMatch(/^x has its data, but no quorum/)
+    expect(scene.process('a').replica.status.missing).toMatch(/^x has its data, but no quorum/)
     expect(scene.process('x').replica.table.size).toBe(1)
   })
 

@@ -46,13 +46,13 @@ describe('a voter', () => {
     const a = startVoter()
     a.receive('b', append('1b', '1b:3'))
     a.failDisk()
-    expect(a.replica.votingTerm).toBeUndefined()
+    expect(a.replica.election.votingTerm).toBeUndefined()
     expect(a.receive('b', { kind: 'timeout-now', term: term('1b') })).toEqual([])
     expect(a.tick(10_000)).toEqual([])
     expect(grants(a, '2c', { preVote: true })).toBe(false)
 
     a.repairDisk()
-    expect(a.replica.votingTerm).toEqual(term('1b'))
+    expect(a.replica.election.votingTerm).toEqual(term('1b'))
     expect(grants(a, '2c')).toBe(true)
   })
 
@@ -87,13 +87,13 @@ describe('a voter', () => {
 it('a learner does not run, and its requests confirm no term', () => {
   const a = startVoter(OUTSIDER)
   expect(only('vote-request', a.tick(10_000))).toEqual([])
-  expect(a.replica.votingTerm).toBeUndefined()
+  expect(a.replica.election.votingTerm).toBeUndefined()
 })
 
 it('a copy whose log was damaged has no vote, although its node is listed', () => {
   const a = startVoter({}, { copy: { storeId: STORE_ID, replaces: [], ids: [], client: '' } })
   expect(only('vote-request', a.tick(10_000))).toEqual([])
-  expect([a.replica.hasVote, a.replica.copyIds.includes('a')]).toEqual([false, false])
+  expect([a.replica.hasVote, a.replica.copy.ids.includes('a')]).toEqual([false, false])
 })
 
 describe('a candidate', () => {

@@ -40,7 +40,7 @@ describe('a quorum', () => {
   it('does not exist without a configuration', () => {
     const { voters } = setUp(['a'])
     voters.update(undefined)
-    expect([voters.isQuorum(() => true), voters.isSole]).toEqual([false, false])
+    expect([voters.hasQuorum, voters.isSole]).toEqual([false, false])
   })
 
   it('does not include a voter that is not connected, or one that has lost its copy', () => {

@@ -57,7 +57,7 @@ it('only unanswered writes take room in the window, and each write is reported a
         requests.decided(write.request, { version, changed: [true], refused: undefined }, write.request)
         states.set(write, 'applied')
       } else if (step === 'store') {
-        requests.settle((durability) => (durability === 'majority' ? write.request : number), version)
+        requests.settle(new Version(1, 'a', write.request), number)
         for (const stored of inState('applied').filter(({ request }) => request <= write.request)) {
           states.delete(stored)
           expected.push(['settled', stored.request])
@@ -148,9 +148,9 @@ it.each([3, 20])("a write waits for the snapshot's index %i, not for its own ind
   requests.decided(1, outcome, 10)
   requests.tableReplaced(new Version(2, 'b', index), () => outcome)
 
-  requests.settle(() => index - 1, version)
+  requests.settle(new Version(2, 'b', index - 1), index - 1)
   expect(reported).toEqual([])
-  requests.settle(() => index, version)
+  requests.settle(new Version(2, 'b', index), index)
   expect(reported).toEqual(['settled'])
 })
 
@@ -190,7 +190,7 @@ it('a write that is applied again is acknowledged when its first copy is stored'
   const { requests, actions, submit } = setUp()
   submit(1)
   for (const index of [5, 9]) requests.decided(1, OUTCOME, index)
-  requests.settle(() => 5, version)
+  requests.settle(new Version(1, 'a', 5), 5)
   expect(actions).toMatchObject([{ kind: 'settled' }])
 })
 
@@ -207,7 +207,7 @@ it.each<[string, (requests: ClientRequests) => void]>([
     }
     expect(requests.isEmpty).toBe(false)
     end(requests)
-    requests.settle(() => 1, version)
+    requests.settle(version, 1)
     expect([[...requests.takeLeases()], actions.filter(({ kind }) => kind === 'lease')]).toEqual([[], []])
   }
 })
@@ -261,7 +261,7 @@ it('a value that has arrived is reported, although an earlier request still wait
     requests.requestLease({ ...LEASE, request })
     requests.answered({ kind: 'lease-answer', request, answer: { kind: 'value', version: awaited } })
   }
-  requests.settle(() => 1, version)
+  requests.settle(version, 1)
   expect(actions).toMatchObject([{ kind: 'lease', request: 2 }])
 })
 

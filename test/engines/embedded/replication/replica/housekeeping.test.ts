@@ -4,12 +4,12 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'
+import type { ReplicaOptions } from '../../../../../src/engines/embedded/replication/log/actions.ts'
 import {
   ephemeralLifetime,
   type LogEntry,
   type Operation,
 } from '../../../../../src/engines/embedded/replication/log/log.ts'
-import type { VoterOptions } from '../../../../../src/engines/embedded/replication/raft/copy.ts'
 import { ownerId } from '../../../../../src/store/engine/stored-entry.ts'
 import { only } from '../driver.ts'
 import { append, appended, entries, put } from '../peer-messages.ts'
@@ -27,7 +27,7 @@ function putMany(count: number, ttl?: number): Operation {
   return { kind: 'write', writes }
 }
 
-function startFollower(operation: Operation, options?: Partial<VoterOptions>): DrivenVoter {
+function startFollower(operation: Operation, options?: Partial<ReplicaOptions>): DrivenVoter {
   const a = startVoter(options)
   a.receive('b', append('1b', '1b:3', { entries: entries('1b:4').map((it) => ({ ...it, operation })), commitIndex: 4 }))
   return a
@@ -106,7 +106,7 @@ it('a leader removes a backlog of expired values batch by batch, without waiting
   expect([a.replica.busy, a.replica.table.size]).toEqual([false, 0])
 })
 
-it.each<[string, boolean, Partial<VoterOptions>, (a: DrivenVoter) => void]>([
+it.each<[string, boolean, Partial<ReplicaOptions>, (a: DrivenVoter) => void]>([
   ['nothing to do', true, { lease: 4000 }, () => {}],
   ['a short lease', false, { lease: 3999 }, () => {}],
   ['reads to report', false, { cache: CACHE }, () => {}],

@@ -26,7 +26,7 @@ describe.each(Array.from({ length: 10 }, (_, i) => i + 1))(
       scene.simulation.handle(loader, (now) => loader.replica.peerDown(holder.name, now))
       scene.simulation.handle(holder, (now) => {
         holder.replica.peerDown(loader.name, now)
-        holder.replica.peerUp(loader.name)
+        holder.replica.handshake.greet(loader.name)
       })
       const lease = ask(holder)
       scene.run(20)

@@ -1,25 +1,35 @@
 import { expect, it } from 'vitest'
-import type { ReplicaMeta } from '../../../../../src/engines/embedded/replication/log/actions.ts'
-import type { Snapshot } from '../../../../../src/engines/embedded/replication/log/snapshot.ts'
+import type { ReplicaAction, ReplicaMeta } from '../../../../../src/engines/embedded/replication/log/actions.ts'
+import { Log } from '../../../../../src/engines/embedded/replication/log/log.ts'
+import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { Persistence } from '../../../../../src/engines/embedded/replication/replica/persistence.ts'
+import { OPTIONS } from '../driver.ts'
+import { entries } from '../peer-messages.ts'
 
-const takeSnapshot = () => ({}) as Snapshot
+function create(durable = true) {
+  const saves: ReplicaAction[] = []
+  const log = new Log()
+  const table = Table.detached(OPTIONS.reader, undefined)
+  const replica = { options: { durable }, log, table, emit: (save: ReplicaAction) => void saves.push(save) }
+  const persistence = new Persistence(replica, () => ({}) as ReplicaMeta)
+  /** Makes the log end at this index, and returns the persistence. */
+  const upTo = (last: number): Persistence => {
+    log.truncate(Math.min(last, log.last.sequence))
+    while (log.last.sequence < last) log.append(entries(`1a:${log.last.sequence + 1}`)[0])
+    return persistence
+  }
+  return { persistence, saves, upTo }
+}
 
 /** Starts with two pending saves: number 1 up to entry 5, and number 2 up to entry 10. */
 function setUp() {
-  const persistence = new Persistence(
-    true,
-    () => ({}) as ReplicaMeta,
-    () => {},
-  )
+  const { persistence, saves, upTo } = create()
   /** Returns the index after which the log was saved, if it was. */
   const saveLog = (last: number): number | undefined => {
-    let start: number | undefined
-    persistence.saveLog(last, (index) => {
-      start = index
-      return []
-    })
-    return start
+    saves.length = 0
+    upTo(last).saveLog()
+    const save = saves.pop()
+    return save?.kind === 'save' ? save.entries[0].version.sequence - 1 : undefined
   }
   const confirm = (id: number): number => {
     persistence.saved(id)
@@ -28,7 +38,7 @@ function setUp() {
   }
 
   expect([5, 5, 10].map(saveLog)).toEqual([0, undefined, 5])
-  return { persistence, saveLog, confirm }
+  return { persistence, saveLog, confirm, upTo }
 }
 
 it('truncated entries do not count as saved, and their replacements are saved again', () => {
@@ -39,24 +49,24 @@ it('truncated entries do not count as saved, and their replacements are saved ag
 })
 
 it('after a snapshot, nothing counts as saved until the snapshot is', () => {
-  const { persistence, confirm } = setUp()
+  const { persistence, confirm, upTo } = setUp()
   confirm(1)
-  persistence.replaced(takeSnapshot, [], 8)
+  upTo(8).replaced()
   expect([persistence.savedIndex, confirm(2), confirm(3)]).toEqual([0, 0, 8])
 })
 
 it('a fault voids the pending saves, and ends only with a rewrite that began after the last fault', () => {
-  const { persistence, saveLog, confirm } = setUp()
+  const { persistence, saveLog, confirm, upTo } = setUp()
   const votes: string[] = []
   persistence.saveMeta(() => votes.push('before the fault'))
   persistence.fail('failed')
   expect([confirm(3), saveLog(11)]).toEqual([0, undefined])
 
-  persistence.renew(takeSnapshot, [], 11)
+  upTo(11).renew()
   persistence.fail('stalled')
   expect([confirm(4), persistence.disk]).toEqual([0, 'stalled'])
 
-  persistence.renew(takeSnapshot, [], 12)
+  upTo(12).renew()
   expect([confirm(4), persistence.disk, confirm(5), persistence.disk]).toEqual([0, 'stalled', 12, 'working'])
 
   persistence.saveMeta(() => votes.push('first'))
@@ -73,50 +83,36 @@ it('a save reports progress only if it has new entries', () => {
 })
 
 it('nothing is handed to a failed disk, not even a vote', () => {
-  const saves: unknown[] = []
-  const persistence = new Persistence(
-    true,
-    () => ({}) as ReplicaMeta,
-    (save) => saves.push(save),
-  )
+  const { persistence, saves, upTo } = create()
   persistence.fail('failed')
   persistence.saveMeta(() => expect.unreachable())
-  persistence.replaced(takeSnapshot, [], 8)
+  upTo(8).replaced()
   expect(saves).toEqual([])
-  persistence.renew(takeSnapshot, [], 8)
+  upTo(8).renew()
   expect(saves).toHaveLength(1)
 })
 
 it('without a disk, everything counts as saved at once', () => {
-  const persistence = new Persistence(
-    false,
-    () => ({}) as ReplicaMeta,
-    () => expect.unreachable(),
-  )
+  const { persistence, saves, upTo } = create(false)
   const votes: string[] = []
   persistence.saveMeta(() => votes.push('vote'))
-  expect([votes, [5, 5].map((last) => persistence.saveLog(last, () => []))]).toEqual([['vote'], [true, false]])
-  persistence.replaced(takeSnapshot, [], 8)
-  expect(persistence.savedIndex).toBe(8)
+  expect([votes, [5, 5].map((last) => upTo(last).saveLog())]).toEqual([['vote'], [true, false]])
+  upTo(8).replaced()
+  expect([persistence.savedIndex, saves]).toEqual([8, []])
 })
 
 it('a stopped disk is handed nothing and has no faults, until it is started and has caught up', () => {
-  const saves: unknown[] = []
-  const persistence = new Persistence(
-    true,
-    () => ({}) as ReplicaMeta,
-    (save) => saves.push(save),
-  )
+  const { persistence, saves, upTo } = create()
   persistence.stop()
   persistence.fail('failed')
   persistence.saveMeta(() => expect.unreachable())
-  persistence.saveLog(5, () => [])
-  persistence.renew(takeSnapshot, [], 8)
-  persistence.resume([], 8)
+  upTo(5).saveLog()
+  upTo(8).renew()
+  upTo(8).resume()
   expect([saves, persistence.disk]).toEqual([[], 'unused'])
 
   persistence.start()
-  persistence.resume([], 8)
+  upTo(8).resume()
   expect(persistence.disk).toBe('unused')
   persistence.saved(1)
   expect([persistence.disk, persistence.savedIndex]).toEqual(['working', 8])

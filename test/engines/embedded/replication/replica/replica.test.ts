@@ -58,8 +58,8 @@ describe('a replica', () => {
     const a = startFollower()
     a.failDisk()
     a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
-    expect(a.replica.backlogBytes).toBeLessThan(Number.POSITIVE_INFINITY)
-    a.replica.saveBacklog()
+    expect(a.replica.persistence.backlogBytes).toBeLessThan(Number.POSITIVE_INFINITY)
+    a.replica.persistence.resume()
     expect(a.flush().at(-1)).toMatchObject({ isStoring: true, matchIndex: 4 })
     expect(a.actions).toContainEqual(
       expect.objectContaining({ kind: 'save', state: undefined, entries: entries('1b:4') }),
@@ -70,7 +70,7 @@ describe('a replica', () => {
     const a = startFollower()
     a.failDisk()
     a.receive('b', snapshot('1b', '1b:9'))
-    expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+    expect(a.replica.persistence.backlogBytes).toBe(Number.POSITIVE_INFINITY)
   })
 
   it('installs no snapshot that lacks a part, and no differences without a comparison', () => {

@@ -3,7 +3,7 @@ import type { LogEntry } from '../../../../../src/engines/embedded/replication/l
 import type { CompareStep } from '../../../../../src/engines/embedded/replication/log/messages.ts'
 import { Table } from '../../../../../src/engines/embedded/replication/log/table.ts'
 import { SnapshotReceiver } from '../../../../../src/engines/embedded/replication/replica/snapshot-receiver.ts'
-import { OPTIONS } from '../driver.ts'
+import { isReceiving, OPTIONS } from '../driver.ts'
 import { entries, put, snapshot, term } from '../peer-messages.ts'
 
 const FIRST_PART = snapshot('1b', '1b:9', { last: undefined })
@@ -35,9 +35,9 @@ function setUp() {
 it('a transfer lasts from the first part to the last, or until it is dropped', () => {
   const { receiver } = setUp()
   receiver.partReceived('b', FIRST_PART)
-  expect(receiver.isReceiving).toBe(true)
+  expect(isReceiving(receiver)).toBe(true)
   expect(receiver.partReceived('b', snapshot('1b', '1b:9', { index: 1 }))).toBeDefined()
-  expect(receiver.isReceiving).toBe(false)
+  expect(isReceiving(receiver)).toBe(false)
 
   receiver.partReceived('b', FIRST_PART)
   receiver.drop()
@@ -48,7 +48,7 @@ it('a comparison replaces a snapshot, and is a transfer too', () => {
   const { receiver, start } = setUp()
   receiver.partReceived('b', FIRST_PART)
   expect(start()).toEqual(['1 accept', '1 counted'])
-  expect([receiver.entries, receiver.isReceiving]).toEqual([undefined, true])
+  expect([receiver.entries, isReceiving(receiver)]).toEqual([undefined, true])
   receiver.drop()
   expect(receiver.comparison).toBeUndefined()
 })
@@ -58,7 +58,7 @@ it('a step of an unknown comparison is answered with its end, unless it is the e
   start()
   expect(compare({ kind: 'alive' }, 2)).toEqual(['2 abandon'])
   expect(compare({ kind: 'abandon', reason: 'interrupted' }, 2)).toEqual([])
-  expect(receiver.isReceiving).toBe(true)
+  expect(isReceiving(receiver)).toBe(true)
 })
 
 it('a comparison ends when the table changes', () => {
@@ -66,7 +66,7 @@ it('a comparison ends when the table changes', () => {
   start()
   write()
   receiver.advance()
-  expect(receiver.isReceiving).toBe(false)
+  expect(isReceiving(receiver)).toBe(false)
 })
 
 it.each([

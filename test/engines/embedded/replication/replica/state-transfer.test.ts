@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
-import { VoterReplica } from '../../../../../src/engines/embedded/replication/raft/voter-replica.ts'
+import { Replica } from '../../../../../src/engines/embedded/replication/raft/replica.ts'
 import { StoredEntry } from '../../../../../src/store/engine/stored-entry.ts'
-import { Driver, OPTIONS, only } from '../driver.ts'
+import { Driver, isReceiving, OPTIONS, only } from '../driver.ts'
 import { append, at, entries, hello, STORE_ID, snapshot, term, voter } from '../peer-messages.ts'
 import { type DrivenVoter, startVoter, vote } from '../raft/driven-voter.ts'
 
@@ -14,13 +14,13 @@ function stored(key: string, version: string, bytes: Uint8Array | number = Buffe
 /** Starts a member whose disk has a snapshot, and no log. */
 function startFrom(self: string, lastIncluded: string, values: StoredEntry[]): DrivenVoter {
   const options = { self, client: `${self}#1`, members: MEMBERS, minComparedBytes: 0, comparedPerTurn: 1 }
-  const driver = new Driver(new VoterReplica({ ...OPTIONS, ...options }))
+  const driver = new Driver(new Replica({ ...OPTIONS, ...options }))
   const entries = new Map(values.map((entry) => [entry.key, entry]))
   const configuration = { sets: [MEMBERS.map((name) => voter(name))], isFixed: true }
   const header = { configuration, lastPersistent: at(lastIncluded) }
   const state = { lastIncluded: at(lastIncluded), entries, vector: [at(lastIncluded)], sessions: [], header }
   const copy = { storeId: STORE_ID, replaces: [], ids: [self], client: '' }
-  driver.replica.restore({ meta: { currentTerm: term('1b'), copy }, state, entries: [] })
+  driver.replica.lineage.restore({ meta: { currentTerm: term('1b'), copy }, state, entries: [] })
   for (const peer of MEMBERS) if (peer !== self) driver.receive(peer, hello(peer))
   driver.tick(0)
   return driver
@@ -43,7 +43,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
   for (let round = 0; round < 20; round++) {
     parts.push(...only('differences', toFollower).map(({ entries }) => entries.map(({ key }) => key)))
     const replies = [...toFollower.flatMap((it) => (it.to === 'c' ? c.receive('a', it) : [])), ...whileBusy(c)]
-    if (c.replica.receiver.isReceiving) wasTransferring = true
+    if (isReceiving(c.replica.follower.receiver)) wasTransferring = true
     // A reply to an earlier comparison must not end this one.
     const stale = a.receive('c', { kind: 'compare-reply', id: 99, step: { kind: 'abandon', reason: 'interrupted' } })
     toFollower = [...stale, ...replies.flatMap((it) => (it.to === 'a' ? a.receive('c', it) : [])), ...whileBusy(a)]
@@ -55,7 +55,7 @@ it('a follower whose entries were trimmed receives only the differences, as long
       .map(({ key, version }) => `${key} ${version}`)
       .sort()
   expect([parts, contents(c)]).toEqual([[['changed', 'added']], contents(a)])
-  expect([wasTransferring, c.replica.receiver.isReceiving]).toEqual([true, false])
+  expect([wasTransferring, isReceiving(c.replica.follower.receiver)]).toEqual([true, false])
 })
 
 it('a snapshot is announced with its sender, and keeps the later entries that the follower has acknowledged', () => {
@@ -86,11 +86,11 @@ it('a disk needs the full state once the log has been trimmed beyond what it has
   const a = startVoter({ bounds: { entries: 1, bytes: 1 << 20 } })
   a.failDisk()
   a.receive('b', append('1b', '1b:3', { entries: entries('1b:4', '1b:5', '1b:6'), commitIndex: 6 }))
-  expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+  expect(a.replica.persistence.backlogBytes).toBe(Number.POSITIVE_INFINITY)
 })
 
 it('a disk that has never saved an entry needs the full state', () => {
-  const a = new Driver(new VoterReplica({ ...OPTIONS, members: MEMBERS }))
+  const a = new Driver(new Replica({ ...OPTIONS, members: MEMBERS }))
   a.failDisk()
-  expect(a.replica.backlogBytes).toBe(Number.POSITIVE_INFINITY)
+  expect(a.replica.persistence.backlogBytes).toBe(Number.POSITIVE_INFINITY)
 })
