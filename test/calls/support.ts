@@ -3,6 +3,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import type { StandardIssue, StandardSchemaV1 } from '../../src/erlang/kernel/rpc/schema.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { startCluster, type TestCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 /** Starts an in-memory cluster that closes with the test. */
 export async function clusterOf<const Count extends number>(
@@ -12,6 +13,15 @@ export async function clusterOf<const Count extends number>(
   const cluster = await startCluster(count, { logger: silentLogger, ...options })
   onTestFinished(() => cluster.close())
   return cluster
+}
+
+/** Starts a single node whose time passes only when the test says so. It closes with the test. */
+export async function nodeOnFakeClock(
+  options: TestClusterOptions = {},
+): Promise<{ clock: FakeClock; node: TsunagiNode }> {
+  const clock = new FakeClock()
+  const [node] = (await clusterOf(1, { clock, ...options })).nodes
+  return { clock, node }
 }
 
 /** Resolves when a node knows the modules that its peers have exposed so far. */

@@ -1,8 +1,9 @@
 import { captureContext, type RunInContext } from '../../base/async-context.ts'
+import { timeoutTiming } from '../../base/conditions.ts'
 import { hasCode } from '../../base/errors.ts'
 import { resultLabel } from '../../erlang/process/call-durations.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../../erlang/process/call-trace.ts'
-import * as timeouts from '../../erlang/process/timed-out-calls.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS, TIMED_OUT_PROVIDER } from '../../erlang/process/failing-calls.ts'
 import type { Atom, Term } from '../../erlang/term/index.ts'
 import { type CallEnd, SUCCEEDED } from '../protocol/call-scope.ts'
 import type { Callee } from './call-settings.ts'
@@ -52,13 +53,13 @@ export class CallObserver {
   }
 
   /** Names the call in problem reports. A pinned call has its own name, so that other providers' replies do not count. */
-  get label(): string {
+  get #label(): string {
     const { pinnedNode } = this.#callee
     return pinnedNode === undefined ? this.#signature : `${this.#signature} on ${pinnedNode}`
   }
 
   /** Narrows the label to the one provider or actor that the call has gone to. */
-  get providerLabel(): string {
+  get #providerLabel(): string {
     const { address } = this.#callee
     return `${this.#signature} ${address === undefined ? `on ${this.#node?.name}` : `of actor ${address}`}`
   }
@@ -82,7 +83,7 @@ export class CallObserver {
   streamOpened(node: Atom): void {
     this.#node = node
     this.#openedAfterMs = this.#now - this.#startedAt
-    timeouts.clearTimeouts(this.#channel.core.processes.conditions, this)
+    this.#clearProblems()
   }
 
   /** A stream may never end, so its first item counts as a success. */
@@ -117,23 +118,45 @@ export class CallObserver {
   }
 
   #reportProblem({ description, failure, outcome }: CallEnd, ms: number, delay: CallDelay | undefined): void {
-    const { conditions } = this.#channel.core.processes
-    if (outcome === 'ok' || description !== undefined) timeouts.clearTimeouts(conditions, this)
-    else if (hasCode(failure?.error, 'ERR_RPC_UNDEF')) timeouts.recordMissingMethod(conditions, this.label)
-    else if (delay !== undefined) {
-      const waitedMs = hasCode(failure?.error, 'ERR_TIMEOUT') ? delay.timeoutMs : ms
-      if (delay.lacksProvider) return timeouts.recordMissingProvider(conditions, this.label, waitedMs)
-      const { address, method, module } = this.#callee
-      const call = {
-        label: this.label,
-        providerLabel: this.providerLabel,
-        module,
-        method,
-        address,
-        isExplained: delay.isExplained,
-      }
-      timeouts.recordTypedTimeout(conditions, call, waitedMs, delay.node?.name)
+    if (outcome === 'ok' || description !== undefined) return this.#clearProblems()
+    if (hasCode(failure?.error, 'ERR_RPC_UNDEF')) {
+      const advice = 'Check the name, and deploy the providers of a new method before its callers.'
+      return this.#reportMissing('provider with that method', { advice })
     }
+    if (delay === undefined) return
+
+    const waitedMs = hasCode(failure?.error, 'ERR_TIMEOUT') ? delay.timeoutMs : ms
+    if (!delay.lacksProvider) return this.#reportTimeout(waitedMs, delay)
+    const advice = 'Check the name, and that a connected node passes it to expose() or hostActors().'
+    this.#reportMissing('provider', { advice, ...timeoutTiming(waitedMs) })
+  }
+
+  #reportMissing(what: string, details: { readonly advice: string }): void {
+    const subject = this.#label
+    const message = `calls to ${subject} find no ${what}`
+    this.#channel.core.processes.conditions.reportFailure({ kind: TIMED_OUT_CALLS, subject, message, ...details })
+  }
+
+  /** The provider is reported only while the method as a whole is not. */
+  #reportTimeout(waitedMs: number, { isExplained, node }: CallDelay): void {
+    const { conditions } = this.#channel.core.processes
+    const { address, method, module } = this.#callee
+    const name = `${module}.${method}()`
+    recordCallTimeout(conditions, this.#label, waitedMs, node?.name, TIMED_OUT_CALLS, [module, name])
+    if (node === undefined) return
+
+    const provider = this.#providerLabel
+    // A host that has explained the delay reports the stuck actor itself.
+    if (isExplained || conditions.isReported(TIMED_OUT_CALLS, this.#label))
+      conditions.clear(TIMED_OUT_PROVIDER, provider)
+    else recordCallTimeout(conditions, provider, waitedMs, node.name, TIMED_OUT_PROVIDER, [address ?? node.name, name])
+  }
+
+  /** The checks keep a healthy call from building a label. */
+  #clearProblems(): void {
+    const { conditions } = this.#channel.core.processes
+    if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
+    if (conditions.has(TIMED_OUT_PROVIDER)) conditions.clear(TIMED_OUT_PROVIDER, this.#providerLabel)
   }
 
   #judgeProvider({ description, outcome }: CallEnd, node: Atom, delay: CallDelay | undefined): void {

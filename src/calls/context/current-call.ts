@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { TsunagiError } from '../../base/errors.ts'
 import { sharedAcrossCopies } from '../../base/package-copies.ts'
+import type { CallEnd } from '../protocol/call-scope.ts'
 import type { IncomingUploads } from '../streams/incoming-uploads.ts'
 import type { SourceReader } from '../streams/streams.ts'
 
@@ -79,7 +80,7 @@ export interface ServedCall extends ProviderCall {
   /** Whether the method's schema has accepted the arguments. If this is false, the method has not run. */
   hasValidArgs: boolean | undefined
   /** See `CallScope.onEnd`. */
-  onEnd(cleanup: () => unknown): void
+  onEnd(cleanup: (end: CallEnd) => unknown): void
   /** Makes the call log the error if one of its streams fails to clean up. Returns `reader`. */
   logCleanupFailure?(reader: SourceReader): SourceReader
   /** Calls `callback` whenever `remainingMs` grows or the call finishes, until the returned function is called. */

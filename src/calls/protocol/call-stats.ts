@@ -5,6 +5,8 @@ import type { CallOutcome } from '../../erlang/process/response-times.ts'
 /** The number of methods that get their own statistics during a node's life. Later ones share the name `(other)`. */
 export const MAX_MEASURED_METHODS = 1000
 const OTHER = '(other)'
+/** The caller chooses the number of arguments. */
+const MAX_CACHED_ARITY = 15
 
 /** The outcomes that a provider reports. It cannot always tell why a caller gave up, so `canceled` includes timeouts. */
 export const CALL_RESULTS = ['ok', 'expected', 'error', 'rejected', 'canceled'] as const
@@ -30,6 +32,8 @@ export class MethodStats {
   readonly results: Record<CallResult, number> = { ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0 }
   readonly #name: MethodName
   readonly #latencies = new LatencyHistogram()
+  /** By arity. */
+  readonly #signatures: string[] = []
 
   constructor(name: MethodName) {
     this.#name = name
@@ -37,6 +41,17 @@ export class MethodStats {
 
   get counts(): MethodCounts {
     return { ...this.#name, ...this.results, ...this.#latencies.read() }
+  }
+
+  /**
+   * Returns `module:method/arity`, or undefined if it is not cached. A string that is built for each call would have to be
+   * flattened and hashed for each lookup.
+   */
+  signature(arity: number): string | undefined {
+    const { method, module } = this.#name
+    if (module === OTHER || arity > MAX_CACHED_ARITY) return undefined
+    this.#signatures[arity] ??= `${module}:${method}/${arity}`
+    return this.#signatures[arity]
   }
 
   record(outcome: CallOutcome, ms: number): void {

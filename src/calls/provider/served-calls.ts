@@ -3,7 +3,7 @@ import type { Timer } from '../../base/clock.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import type { ServedCall } from '../context/current-call.ts'
-import { FailingMethods } from './failing-methods.ts'
+import { ServedObserver } from './served-observer.ts'
 
 const STUCK_AFTER_MS = 10_000
 const CHECK_INTERVAL_MS = 1000
@@ -41,7 +41,7 @@ function hasStarted(call: Call): boolean {
  */
 export class ServedCalls {
   readonly core: NodeCore
-  readonly failures: FailingMethods
+  readonly observer: ServedObserver
   #newest: ServedEntry | undefined
   /** By method. */
   readonly #logThrottle = new LogThrottle()
@@ -50,7 +50,7 @@ export class ServedCalls {
 
   constructor(core: NodeCore) {
     this.core = core
-    this.failures = new FailingMethods(core)
+    this.observer = new ServedObserver(core)
   }
 
   add(call: Call): ServedEntry {

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { type Latencies, LatencyHistogram } from '../../base/latency-histogram.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { isPromiseLike, onCompletion } from '../../base/promise-like.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
 
 /** The upper bounds of the buckets. Metrics depend on these values. */
 export const DURATION_BOUNDS_MS = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
@@ -18,6 +18,8 @@ export function resultLabel(failure: Failure | undefined): string {
 }
 
 const createHistogram = (): LatencyHistogram => new LatencyHistogram(DURATION_BOUNDS_MS)
+/** Successes have their own field, which saves nearly every call a lookup. Failures are by result. */
+const createHistograms = () => ({ ok: createHistogram(), failures: new Map<string, LatencyHistogram>() })
 
 /**
  * The durations of all calls that a node sends, or of all that it handles, including Tsunagi's own. It sees the same
@@ -27,8 +29,9 @@ export class CallDurations {
   isEnabled = false
   readonly clock: Clock
   #users: readonly { readonly onCall: Listener | undefined }[] = []
-  /** By result. */
-  readonly #histograms = { call: new Map<string, LatencyHistogram>(), rpc: new Map<string, LatencyHistogram>() }
+  #listeners: readonly Listener[] = []
+  readonly #calls = createHistograms()
+  readonly #rpcs = createHistograms()
 
   constructor(clock: Clock) {
     this.clock = clock
@@ -37,37 +40,58 @@ export class CallDurations {
   /** Enables measuring until the returned function is called. `onCall` gets the calls that are recorded with a name. */
   enable(onCall?: Listener): () => void {
     const user = { onCall }
-    this.#users = [...this.#users, user]
-    this.isEnabled = true
-    return () => {
-      this.#users = this.#users.filter((each) => each !== user)
-      this.isEnabled = this.#users.length > 0
-    }
+    this.#setUsers([...this.#users, user])
+    return () => this.#setUsers(this.#users.filter((each) => each !== user))
   }
 
-  /** @param result see {@link resultLabel} @param describe names what was called */
-  record(kind: CallKind, ms: number, result: string, describe?: () => string): void {
+  #setUsers(users: readonly { readonly onCall: Listener | undefined }[]): void {
+    this.#users = users
+    this.#listeners = users.flatMap(({ onCall }) => onCall ?? [])
+    this.isEnabled = users.length > 0
+  }
+
+  /** @param result see {@link resultLabel} @param name what was called */
+  record(kind: CallKind, ms: number, result: string, name?: string): void {
     if (!this.isEnabled) return
-    getOrAdd(this.#histograms[kind], result, createHistogram).add(ms)
-    if (describe !== undefined) for (const { onCall } of this.#users) onCall?.(describe(), ms)
+    const { failures, ok } = kind === 'call' ? this.#calls : this.#rpcs
+    const histogram = result === 'ok' ? ok : getOrAdd(failures, result, createHistogram)
+    histogram.add(ms)
+    if (name !== undefined) for (const onCall of this.#listeners) onCall(name, ms)
   }
 
   /** Runs a call's handler, and records the call when its result has settled. */
-  run<T>(kind: CallKind, describe: () => string, handle: () => T): T {
+  run<T>(kind: CallKind, name: string, handle: () => T): T {
     const startedAt = this.clock.now()
-    const start = (): T => {
-      const result = handle()
-      // A thenable, such as a query builder, may do its work again on every `then`.
-      return isPromiseLike(result) ? (Promise.resolve(result) as T) : result
+    let result: T
+    try {
+      result = handle()
+    } catch (error) {
+      this.#recordSince(startedAt, kind, name, { error })
+      throw error
     }
-    return onCompletion(start, (failure) =>
-      this.record(kind, this.clock.now() - startedAt, resultLabel(failure), describe),
+    if (!isPromiseLike(result)) {
+      this.#recordSince(startedAt, kind, name)
+      return result
+    }
+
+    // A thenable, such as a query builder, may do its work again on every `then`.
+    const promise = Promise.resolve(result)
+    promise.then(
+      () => this.#recordSince(startedAt, kind, name),
+      (error: unknown) => this.#recordSince(startedAt, kind, name, { error }),
     )
+    return promise as T
+  }
+
+  #recordSince(startedAt: number, kind: CallKind, name: string, failure?: Failure): void {
+    this.record(kind, this.clock.now() - startedAt, resultLabel(failure), name)
   }
 
   report(): (Latencies & { readonly kind: CallKind; readonly result: string })[] {
-    return (['call', 'rpc'] as const).flatMap((kind) =>
-      Array.from(this.#histograms[kind], ([result, histogram]) => ({ kind, result, ...histogram.read() })),
-    )
+    return (['call', 'rpc'] as const).flatMap((kind) => {
+      const { failures, ok } = kind === 'call' ? this.#calls : this.#rpcs
+      const all = Array.from([['ok', ok] as const, ...failures], ([result, it]) => ({ kind, result, ...it.read() }))
+      return all.filter(({ latency }) => latency.length > 0)
+    })
   }
 }

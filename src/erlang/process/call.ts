@@ -20,14 +20,13 @@ import { resultLabel } from './call-durations.ts'
 import { CallError, callErrorFromExit, formatTarget, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
 import { type ExitSource, NOCONNECTION, NOPROC } from './exit-reason.ts'
-import { FAILING_SERVER, recordServerFailure } from './failing-servers.ts'
+import { recordCallFailure, recordCallTimeout, TIMED_OUT_CALLS } from './failing-calls.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
 import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
 import { type CallOutcome, isApplicationCall, KERNEL_SERVERS, outcomeOf } from './response-times.ts'
 import type { MessageReceiver } from './router.ts'
 import { forLocalReceiver, type Sender, sendMessage } from './send.ts'
-import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
 import type { Watchable, Watcher, Watchers } from './watchers.ts'
 
 const DEFAULT_TIMEOUT_MS = 5_000
@@ -242,7 +241,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#account('ok')
     const { conditions } = this.#table
-    if (conditions.has(FAILING_SERVER)) conditions.clear(FAILING_SERVER, formatTarget(this.#to))
+    if (conditions.has('failing-server')) conditions.clear('failing-server', formatTarget(this.#to))
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
     this.resolve(reply)
   }
@@ -277,7 +276,8 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     const { conditions, router } = this.#table
     const node = nodeOf(this.#to)
     if (this.#reportsFailures && (reason === NOCONNECTION || router.isForeign?.(node))) {
-      recordServerFailure(conditions, formatTarget(this.#to), node.name, reason)
+      const cause = reason === NOCONNECTION ? 'node-down' : reason === NOPROC ? 'no-process' : 'exit'
+      recordCallFailure(conditions, 'failing-server', formatTarget(this.#to), node.name, cause)
     }
     this.fail(callErrorFromExit(this.#to, reason))
   }

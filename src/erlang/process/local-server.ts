@@ -348,9 +348,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   #measureCall(from: From, request: Term, message: Tuple) {
     const { served } = this.table.durations
-    const describe = (): string => this.#label
     const handle = () => this.#runCallHandler(from, request, message)
-    return served.isEnabled ? served.run('call', describe, handle) : handle()
+    return served.isEnabled ? served.run('call', this.#label, handle) : handle()
   }
 
   #runCallHandler(from: From, request: Term, message: Tuple) {

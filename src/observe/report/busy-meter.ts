@@ -11,9 +11,12 @@ const MAX_SERVERS = 200
 const SERVER_IDLE_TIMEOUT_MS = 60_000
 
 interface Server {
-  /** In milliseconds, oldest first. */
-  readonly durations: number[]
-  lastAt: number
+  /** A ring buffer of milliseconds. */
+  readonly durations: Float64Array
+  calls: number
+  /** `calls` at the last reading, and the last reading that was followed by a call. A call does not read the clock. */
+  callsRead: number
+  activeAt: number
 }
 
 /**
@@ -27,14 +30,17 @@ export class BusyMeter {
   readonly #countedAt = new Map<PubSub, number>()
   /** Stops measuring calls. Undefined while the meter is stopped. */
   #stop: (() => void) | undefined
+  #readAt = 0
 
   constructor(node: ObservedNode) {
     this.#node = node
   }
 
   start(): void {
-    const { served } = internalsOf(this.#node).calls.core.processes.durations
-    this.#stop ??= served.enable((target, durationMs) => this.#onCall(target, durationMs))
+    if (this.#stop !== undefined) return
+    const { calls, clock } = internalsOf(this.#node)
+    this.#readAt = clock.now()
+    this.#stop = calls.core.processes.durations.served.enable((target, durationMs) => this.#onCall(target, durationMs))
   }
 
   /** Idempotent. */
@@ -51,13 +57,16 @@ export class BusyMeter {
   servers(limit: number): ServerReport[] {
     const now = internalsOf(this.#node).clock.now()
     const reports: ServerReport[] = []
-    for (const [name, { durations, lastAt }] of this.#servers) {
-      if (now - lastAt > SERVER_IDLE_TIMEOUT_MS) this.#servers.delete(name)
+    for (const [name, server] of this.#servers) {
+      if (server.calls > server.callsRead) server.activeAt = this.#readAt
+      server.callsRead = server.calls
+      if (now - server.activeAt > SERVER_IDLE_TIMEOUT_MS) this.#servers.delete(name)
       else if (!this.#isInternal(name)) {
-        const sorted = durations.toSorted((a, b) => a - b)
+        const sorted = Array.from(server.durations.slice(0, server.calls).sort())
         reports.push({ server: name, p99: percentile(sorted, 0.99), calls: sorted.length })
       }
     }
+    this.#readAt = now
     return reports.sort((a, b) => b.p99 - a.p99).slice(0, limit)
   }
 
@@ -84,11 +93,9 @@ export class BusyMeter {
     let server = this.#servers.get(target)
     if (server === undefined) {
       if (this.#servers.size >= MAX_SERVERS) return
-      server = { durations: [], lastAt: 0 }
+      server = { durations: new Float64Array(CALL_SAMPLE_SIZE), calls: 0, callsRead: 0, activeAt: 0 }
       this.#servers.set(target, server)
     }
-    server.durations.push(durationMs)
-    server.lastAt = internalsOf(this.#node).clock.now()
-    if (server.durations.length > CALL_SAMPLE_SIZE) server.durations.shift()
+    server.durations[server.calls++ % CALL_SAMPLE_SIZE] = durationMs
   }
 }

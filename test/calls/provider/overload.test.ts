@@ -3,7 +3,7 @@ import { type Clock, systemClock } from '../../../src/base/clock.ts'
 import { TimeSlice } from '../../../src/base/time-slice.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { CallerState } from '../../../src/calls/provider/caller-state.ts'
-import type { IncomingCall } from '../../../src/calls/provider/incoming.ts'
+import { IncomingCall } from '../../../src/calls/provider/incoming.ts'
 import { Actor, type ConcurrencyOptions, currentCall, RpcError, silentLogger, withOptions } from '../../../src/index.ts'
 import { EVENTUALLY, range, startHosts } from '../../actors/hosts.ts'
 import { failure } from '../../erlang/kernel/rpc/failure.ts'
@@ -55,14 +55,11 @@ describe('a provider with a concurrency limit', () => {
   it('does not pass on a queued call that starts while it is passing on an earlier one', async () => {
     using _ = vi.spyOn(TimeSlice.prototype, 'take').mockReturnValue(true)
     const { provider, remote, worker } = await setup({ concurrency: 1 })
+    using arrivals = vi.spyOn(IncomingCall.prototype, 'isAbandoned')
     const results = Promise.allSettled(range(3).map((id) => remote.work(id)))
     const { calls } = provider.serviceHost
     await expect.poll(() => calls.served.list(), EVENTUALLY).toHaveLength(3)
-    const [running, first, second] = range(3).map((id) => calls.served.list().find(({ args }) => args[0] === id)) as [
-      IncomingCall,
-      IncomingCall,
-      IncomingCall,
-    ]
+    const [running, first, second] = arrivals.mock.contexts as [IncomingCall, IncomingCall, IncomingCall]
     first.canMove = second.canMove = () => true
     // The first refusal frees the slot, as a listener that cancels a local call can.
     const refused: IncomingCall[] = []

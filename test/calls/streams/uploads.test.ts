@@ -6,7 +6,7 @@ import { PassThrough, Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { OVERLOADED } from '../../../src/calls/protocol/wire.ts'
-import type { IncomingCall } from '../../../src/calls/provider/incoming.ts'
+import { IncomingCall } from '../../../src/calls/provider/incoming.ts'
 import { type Interceptor, type ProxyCall, type UploadedFile, withOptions } from '../../../src/index.ts'
 import { FakeClock } from '../../../src/testing/index.ts'
 import { Log, startHosts } from '../../actors/hosts.ts'
@@ -171,9 +171,10 @@ describe('an upload', () => {
       await items[Symbol.asyncIterator]().next()
     })
     // No provider of this version refuses so late.
-    const intercept: Interceptor = async (call, next) => {
+    using runs = vi.spyOn(IncomingCall.prototype, 'run')
+    const intercept: Interceptor = async (_, next) => {
       const result = await next()
-      ;(call as IncomingCall).refuse(OVERLOADED)
+      ;(runs.mock.contexts.at(-1) as IncomingCall).refuse(OVERLOADED)
       return result
     }
     for (const node of [caller, provider]) node.expose({ disk: { read } }, { intercept })

@@ -26,7 +26,7 @@ it('response times are kept for a limited number of targets of each kind, and no
 it('call durations are recorded until their last user has left', () => {
   const durations = new CallDurations(new FakeClock())
   const heard: string[] = []
-  const record = (ms: number): void => durations.record('call', ms, 'ok', () => 'target')
+  const record = (ms: number): void => durations.record('call', ms, 'ok', 'target')
   record(1)
   const leaveFirst = durations.enable((_, ms) => heard.push(`first ${ms}`))
   const leaveSecond = durations.enable((_, ms) => heard.push(`second ${ms}`))

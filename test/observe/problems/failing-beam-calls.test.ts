@@ -1,22 +1,20 @@
 import { describe, expect, it } from 'vitest'
 import { Conditions } from '../../../src/base/conditions.ts'
-import { TsunagiError } from '../../../src/base/errors.ts'
-import { reportFailures } from '../../../src/erlang/kernel/rpc/failing-calls.ts'
-import { NOPROC } from '../../../src/erlang/process/exit-reason.ts'
-import { recordServerFailure } from '../../../src/erlang/process/failing-servers.ts'
+import { recordCallFailure } from '../../../src/erlang/process/failing-calls.ts'
+import { atom } from '../../../src/erlang/term/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { openScene, reported } from '../fake-time-scene.ts'
 
 const TARGET = 'billing on app@host'
-const raised = new TsunagiError('ERR_RPC_EXCEPTION', 'badarg')
 
 describe.each<[string, string, (conditions: Conditions) => unknown]>([
+  ['RPCs', 'it raises an exception', (it) => recordCallFailure(it, 'failing-rpc', TARGET, 'app@host', 'exception')],
   [
-    'RPCs',
-    'it raises an exception',
-    (it) => reportFailures(it, TARGET, 'app@host', Promise.reject(raised)).catch(() => {}),
+    'GenServer calls',
+    'there is no such process',
+    (it) => recordCallFailure(it, 'failing-server', TARGET, 'app@host', 'no-process'),
   ],
-  ['GenServer calls', 'there is no such process', (it) => recordServerFailure(it, TARGET, 'app@host', NOPROC)],
 ])('%s to a BEAM node', (_title, reason, fail) => {
   async function failEvery(intervalMs: number, durationMs: number) {
     const clock = new FakeClock()
@@ -59,16 +57,19 @@ describe.each<[string, string, (conditions: Conditions) => unknown]>([
   })
 })
 
-it('a successful RPC clears the failures before it', async () => {
-  const clock = new FakeClock()
-  const conditions = new Conditions(clock)
-  for (let i = 0; i < 30; i++) {
-    clock.advance(1000)
-    await reportFailures(conditions, TARGET, 'app@host', Promise.reject(raised)).catch(() => {})
-  }
-  expect(conditions.list()).toHaveLength(1)
-  await reportFailures(conditions, TARGET, 'app@host', Promise.resolve())
-  expect(conditions.list()).toEqual([])
+it("a BEAM node's function is reported while it is undefined or raises, until a call succeeds", async () => {
+  const { a, b, elapse, elapseUntil } = await openScene()
+  // Only a node that is not Tsunagi needs its callers to report it.
+  Object.defineProperty(internalsOf(a).calls.core.peers.find(atom(b.name)), 'ours', { value: false })
+  const charge = (isValid: boolean) => a.rpc(b.name, 'pay', 'charge', [isValid])
+  await elapse(25, () => charge(false))
+  expect(reported(a)).toEqual([expect.stringContaining('the function is undefined')])
+
+  b.expose('pay', { charge: (isValid) => isValid || Promise.reject(new Error('declined')) })
+  await elapse(2, () => charge(false))
+  expect(reported(a)).toEqual([expect.stringContaining('it raises an exception')])
+  await elapseUntil(charge(true))
+  expect(reported(a)).toEqual([])
 })
 
 it('calls that keep finding their node down are reported', async () => {

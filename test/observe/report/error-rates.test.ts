@@ -1,6 +1,6 @@
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { Conditions } from '../../../src/base/conditions.ts'
-import { TIMED_OUT_CALLS, TIMED_OUT_PROVIDER } from '../../../src/erlang/process/timed-out-calls.ts'
+import { TIMED_OUT_CALLS, TIMED_OUT_PROVIDER } from '../../../src/erlang/process/failing-calls.ts'
 import { ErrorRates } from '../../../src/observe/report/error-rates.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
@@ -50,7 +50,7 @@ describe('a method', () => {
     const { run } = setUp()
     expect(run(60, 20, 0, 80)).toEqual([])
     expect([run(15, 0, 100), run(5, 0, 0), run(5, 0, 0), run(5, 99, 1), run(30, 99, 1)].flat()).toEqual([])
-    expect(run(40, 1, 1)).toEqual([])
+    expect(run(35, 1, 1)).toEqual([])
   })
 
   it('that has never worked is a problem if its errors are unexpected', () => {
@@ -69,7 +69,7 @@ describe('a method', () => {
   it('has not recovered after only a few successes', () => {
     const { run } = setUp()
     run(60, 60, 40)
-    expect([run(5, 9, 0).length, run(5, 10, 0).length]).toEqual([1, 0])
+    expect([run(5, 25, 0).length, run(5, 2, 0).length]).toEqual([1, 0])
   })
 
   it('is not reported if a burst of errors settles below a quarter of its calls', () => {
@@ -81,26 +81,43 @@ describe('a method', () => {
   it('is no longer reported once an alarm says that all its calls fail', () => {
     const { conditions, run } = setUp()
     run(60, 0, 100)
-    vi.spyOn(conditions, 'isReported').mockImplementation((kind) => kind === 'failing-method')
-    expect(run(5, 0, 100)).toEqual([])
+    conditions.report({
+      kind: 'failing-method',
+      subject: 'shop.pay()',
+      message: 'all',
+      reason: 'fail',
+      advice: 'Fix it.',
+      after: 0,
+    })
+    expect(run(5, 0, 100)).toEqual(['alarm: all: fail'])
   })
 })
 
 it.for([
-  ['module', 'other', 'shop.pay()', true],
+  ['module', 'stuck-call', 'shop.pay()', true],
   ['actor', TIMED_OUT_CALLS, 'shop.list()', true],
   ['module', TIMED_OUT_CALLS, 'shop.pay()', false],
   ['module', TIMED_OUT_PROVIDER, 'shop.pay()', false],
-  ['server', 'other', 'shop.pay()', false],
+  ['server', 'stuck-call', 'shop.pay()', false],
 ] as const)(
   'reports the timeouts of typed calls unless an alarm covers them: %s, %s, %s',
   ([kind, alarm, about, is]) => {
-    const conditions = { list: () => [{ kind: alarm, about: [about] }], report: vi.fn(), clear() {} }
-    const rates = new ErrorRates(conditions as never, { countUnexpected: () => 0 }, 0)
-    for (const i of [1, 2]) {
-      const counts = { kind, module: 'shop', method: 'pay', ok: 60 * i, expected: 0, error: 0, timeout: 40 * i }
-      rates.check([], [counts as never], 5000 * i)
+    const clock = new FakeClock()
+    const conditions = new Conditions(clock)
+    const rates = new ErrorRates(conditions, { countUnexpected: () => 0 }, clock.now())
+    conditions.report({
+      kind: alarm,
+      subject: 'alarm',
+      about: [about],
+      message: 'all fail',
+      advice: 'Fix it.',
+      after: 0,
+    })
+    for (let i = 1; i <= 5; i++) {
+      const outcomes = { ok: 60 * i, expected: 0, error: 0, timeout: 40 * i, canceled: 0 }
+      clock.advance(5000)
+      rates.check([], [{ kind, module: 'shop', method: 'pay', ...outcomes, latency: [], totalMs: 0 }], clock.now())
     }
-    expect(conditions.report.mock.calls).toMatchObject(is ? [[{ kind: 'rising-timeouts' }]] : [])
+    expect(conditions.notices()).toMatchObject(is ? [{ kind: 'rising-timeouts' }] : [])
   },
 )

@@ -187,7 +187,7 @@ export class RpcRunner implements NodeService {
     const handle = tracesIncoming(tracer)
       ? () => serveCall(tracer, { kind: 'rpc', self: self.name, node: caller, target: describe() }, carrier, invoke)
       : invoke
-    return durations.served.isEnabled ? durations.served.run('rpc', describe, handle) : handle()
+    return durations.served.isEnabled ? durations.served.run('rpc', describe(), handle) : handle()
   }
 
   /**

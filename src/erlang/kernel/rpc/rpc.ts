@@ -8,9 +8,9 @@ import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import { resultLabel } from '../../process/call-durations.ts'
 import { OutgoingCall } from '../../process/call-trace.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
+import { recordCallFailure, recordCallTimeout, TIMED_OUT_CALLS } from '../../process/failing-calls.ts'
 import type { RemoteSpawn } from '../../process/remote-spawn.ts'
 import { isApplicationCall, outcomeOf } from '../../process/response-times.ts'
-import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import {
   type Atom,
   atom,
@@ -25,7 +25,6 @@ import { copyMessage } from '../../term/message-copy.ts'
 import { checkTermOptions } from '../../term/term.ts'
 import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
-import { FAILING_RPC, reportFailures } from './failing-calls.ts'
 import { GroupLeader, type InternalCall, LOSSLESS } from './group-leader.ts'
 import { type RpcTarget, readRpcReply, timedOut } from './outcome.ts'
 import { PendingPid, type PendingRequest, PendingResult } from './pending-request.ts'
@@ -98,8 +97,24 @@ export class Rpc implements NodeService {
     const isConnected = peers.linkTo(rpcRequest.peer) !== undefined
     const isBeam = isConnected && peers.find(rpcRequest.peer)?.ours !== true
     const result = this.#call(rpcRequest, options, isApplicationCall())
-    if (isConnected && !isBeam && !processes.conditions.has(FAILING_RPC)) return await result
-    return await reportFailures(processes.conditions, formatTarget(rpcRequest), node, result, isBeam)
+    if (isConnected && !isBeam && !processes.conditions.has('failing-rpc')) return await result
+    return await this.#reportFailures(formatTarget(rpcRequest), node, result, isBeam)
+  }
+
+  /** Reports a function if all calls to it fail. @param isBeam whether the function's own errors count */
+  async #reportFailures(target: string, peer: string, call: Promise<Term>, isBeam: boolean): Promise<Term> {
+    const { conditions } = this.#core.processes
+    try {
+      const result = await call
+      conditions.clear('failing-rpc', target)
+      return result
+    } catch (error) {
+      const record = recordCallFailure.bind(undefined, conditions, 'failing-rpc', target, peer)
+      if (hasCode(error, 'ERR_NOCONNECTION')) record('node-down')
+      else if (isBeam && hasCode(error, 'ERR_RPC_UNDEF')) record('no-function')
+      else if (isBeam && hasCode(error, 'ERR_RPC_EXCEPTION')) record('exception')
+      throw error
+    }
   }
 
   /** Like {@link Rpc.call}, and counts toward the response times. */
