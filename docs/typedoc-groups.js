@@ -12,8 +12,7 @@ const NODE = {
   'Run processes and GenServers':
     'spawn start send call cast multiCall abcast exit supervise supervisor register unregister whereis registered pg global',
   'Inspect the node':
-    'dashboard conditions logger clock peers links lastError listening servesEpmd acceptCounts age creation processes processInfo survey counts [custom]',
-  Deprecated: 'serviceHost',
+    'dashboard conditions logger clock peers links lastError listening servesEpmd acceptCounts age creation processes processInfo survey counts',
 }
 
 const STORE = {
@@ -23,8 +22,8 @@ const STORE = {
   'Follow changes': 'watch events on once off',
   'Coordinate nodes': 'lock leader singleton service roles',
   'Share functions': 'call define run functions',
-  'Open and close': 'constructor ready leave close closed [asyncDispose]',
-  'Inspect the store': 'name engine keep directory members capabilities status stats [custom]',
+  'Open and close': 'ready close closed [asyncDispose]',
+  'Inspect the store': 'name engine keep directory members capabilities status stats',
 }
 
 const TASKS = new Map(Object.entries({ TsunagiNode: NODE, LocalNode: NODE, Store: STORE, Values: STORE }))
@@ -33,9 +32,6 @@ const PRIORITY = -1000
 
 export function load(app) {
   function regroup(owner, tasks) {
-    // Applications do not subclass nodes or stores.
-    for (const child of owner.children.filter(({ flags }) => flags.isProtected)) owner.project.removeReflection(child)
-
     const groups = Object.entries(tasks).map(([title, names]) => {
       const group = new ReflectionGroup(title, owner)
       group.children = names.split(' ').flatMap((name) => owner.children.filter((child) => child.name === name))

@@ -75,7 +75,6 @@ function writeTarball(directory = '.') {
   rmSync('dist', { recursive: true, force: true })
   // Type checking would need every optional package. `.ci/package` verifies that the declarations are the same without them.
   run('node node_modules/typescript/bin/tsc -p tsconfig.build.json --emitDeclarationOnly --noCheck')
-  run('node scripts/deprecate-internals.mjs')
   buildWithoutTypes()
   run('npm pack --ignore-scripts --loglevel=warn', { stdio: ['ignore', 'ignore', 'inherit'] })
 

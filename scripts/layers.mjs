@@ -72,7 +72,7 @@ const LAYERS = {
   },
   adapters: {
     layers: ['base', TERM, 'start'],
-    files: PUBLIC_ENTRIES,
+    files: [...PUBLIC_ENTRIES, 'node/internals.ts', 'pubsub/pubsub-impl.ts'],
     packages: [
       'socket.io',
       'socket.io-adapter',
@@ -84,7 +84,7 @@ const LAYERS = {
   },
   'adapters/bullmq': {
     layers: ['base', TERM, 'start'],
-    files: [...PUBLIC_ENTRIES, 'store/services/reply-wrappers.ts'],
+    files: [...PUBLIC_ENTRIES, 'node/internals.ts', 'store/services/{reply-wrappers,service-client}.ts'],
     packages: ['bullmq'],
   },
   testing: { layers: [...CORE, 'actors', 'observe', 'start'], files: ['index.ts'] },

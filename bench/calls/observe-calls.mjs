@@ -54,8 +54,8 @@ export async function measureCalls(rounds) {
  * @typedef {import('../../dist/index.js').TsunagiNode} Node
  */
 function createSwitch(caller, provider) {
-  const { responseTimes, durations } = caller.serviceHost.calls.core.processes
-  const { core, stats } = provider.serviceHost.calls
+  const { responseTimes, durations } = caller[Symbol.for('tsunagi.node-internals')].calls.core.processes
+  const { core, stats } = provider[Symbol.for('tsunagi.node-internals')].calls
   const method = stats.add('bench', ['echo'], false).get('echo')
   if (method === undefined) throw new Error('the method has no statistics')
   const [recordResponse, recordMethod, skip] = [responseTimes.record, method.record, () => {}]

@@ -1,7 +1,8 @@
-import { shutdownOf, withNode } from '../base/node-argument.ts'
+import { withNode } from '../base/node-argument.ts'
 import { checkPackage } from '../base/optional-package.ts'
 import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
+import { internalsOf } from '../node/internals.ts'
 import { StoreError, type StoreOptions } from '../store/index.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
@@ -36,7 +37,7 @@ export function createRunCoordinator(
   let isLeaving = false
 
   void withNode(node, (started) => {
-    const shutdown = shutdownOf(started)
+    const shutdown = internalsOf(started).shutdown
     shutdown.add({
       has: (kind) => kind === 'job' && runs.length > 0,
       advance(phase) {

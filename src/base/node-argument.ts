@@ -5,18 +5,16 @@ import { type Logger, stderrLogger } from './logger.ts'
 import { instance } from './options.ts'
 import { isPromiseLike } from './promise-like.ts'
 
+/** The key of a node's internals. Unlike a `WeakMap`, it also works for a node from another copy of the package. */
+export const NODE_INTERNALS = Symbol.for('tsunagi.node-internals')
+
 /** The members common to all kinds of nodes. */
 interface AnyNode {
-  readonly serviceHost: { readonly logger: Logger }
+  readonly logger: Logger
 }
 
 /** Failures that have already been logged. Several components can be waiting for the same node. */
 const logged = new WeakSet<object>()
-
-/** Lets an adapter take part in `node.leave()`: see `node/shutdown.ts`. */
-export function shutdownOf<Shutdown>(node: { readonly serviceHost: { readonly shutdown: Shutdown } }): Shutdown {
-  return node.serviceHost.shutdown
-}
 
 /** @throws OptionError if it is neither a node nor a promise */
 export function checkNode(given: unknown): void {
@@ -24,7 +22,7 @@ export function checkNode(given: unknown): void {
 }
 
 function requireNode<N extends AnyNode>(given: unknown): N {
-  return instance(given, 'node', 'a node, as returned by `startNode()`', (it) => 'serviceHost' in it)
+  return instance(given, 'node', 'a node, as returned by `startNode()`', (it) => NODE_INTERNALS in it)
 }
 
 /**
@@ -40,7 +38,7 @@ export function withNode<N extends AnyNode, T>(given: N | Promise<N>, open: (nod
   let summary = 'the node did not start, so everything that depends on it fails'
   const opened = Promise.resolve(given).then((started) => {
     const node = requireNode<N>(started)
-    logger = node.serviceHost.logger
+    logger = node.logger
     summary = 'a component that was waiting for this node could not be opened'
     return open(node)
   })

@@ -20,7 +20,7 @@ export interface SharedItem<T> {
 export interface QueueOptions {
   /** The most items that are buffered. Default: as many as fit into the memory that the node's iterators share. */
   readonly capacity?: number | undefined
-  /** @internal The limits of the node, whose iterators share a budget. Null if the queue's owner bounds it. */
+  /** The limits of the node, whose iterators share a budget. Null if the queue's owner bounds it. */
   readonly limits?: Pick<Limits, 'mailboxBytes'> | null | undefined
   /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
@@ -28,11 +28,22 @@ export interface QueueOptions {
   readonly onClose?: () => void
 }
 
+/** An async iterator over events, which buffers them until they are read. */
+export interface BufferedIterator<T> extends AsyncIterableIterator<T>, AsyncDisposable {
+  /** The number of buffered items. */
+  readonly length: number
+  readonly closed: boolean
+  /** Stops accepting items. The reader still gets the buffered ones. Idempotent. */
+  close(): void
+  /** Closes the iterator, as leaving a loop does. */
+  return(): Promise<IteratorResult<T>>
+}
+
 /**
  * A queue between callbacks and one `for await` loop. It never skips an item: if the reader is too slow, the queue
  * closes, and the loop throws `ERR_LIMIT` after the buffered items.
  */
-export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable {
+export class AsyncQueue<T> implements BufferedIterator<T> {
   readonly #capacity: number
   readonly #signal: AbortSignal | undefined
   readonly #onClose: (() => void) | undefined
@@ -59,7 +70,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     return this.#items.length - this.#head
   }
 
-  /** @internal The size of the buffered items, including those that other queues also hold. */
+  /** The size of the buffered items, including those that other queues also hold. */
   get bytes(): number {
     return this.#bytes
   }
@@ -68,7 +79,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     return this.#closed
   }
 
-  /** @internal Whether the reader has an `ERR_LIMIT` coming. */
+  /** Whether the reader has an `ERR_LIMIT` coming. */
   get hasOverflowed(): boolean {
     return this.#exceeded !== undefined
   }
@@ -77,7 +88,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     this.pushShared({ bytes: this.#waiting.length > 0 ? 0 : estimateBytes(item), open: () => item })
   }
 
-  /** @internal */
+  /** */
   pushShared(item: SharedItem<T>): void {
     if (this.#closed) return
     const waiting = this.#waiting.shift()
@@ -119,14 +130,14 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     this.#onClose?.()
   }
 
-  /** @internal Closes the queue, so that its reader gets `ERR_LIMIT` after the buffered items. */
+  /** Closes the queue, so that its reader gets `ERR_LIMIT` after the buffered items. */
   overflow(limit: string): void {
     if (this.#closed) return
     this.#exceeded = limit
     this.close()
   }
 
-  /** @internal Removes the oldest item, which must exist. */
+  /** Removes the oldest item, which must exist. */
   shift(): SharedItem<T> {
     const item = this.#items[this.#head] as SharedItem<T>
     this.#items[this.#head++] = undefined
@@ -139,7 +150,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     return item
   }
 
-  /** @internal Frees the buffer of a closed queue. */
+  /** Frees the buffer of a closed queue. */
   discard(): void {
     this.#items = []
     this.#head = this.#bytes = 0

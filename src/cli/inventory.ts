@@ -2,7 +2,7 @@ import { beamNames } from '../observe/model/beam-node.ts'
 import { ObserveRequestError, requestReport } from '../observe/model/report-client.ts'
 import type { PubSubReport, StoreReport } from '../observe/schema/report.ts'
 import type { ReportRequest } from '../observe/schema/requests.ts'
-import type { TsunagiNode } from '../start/tsunagi.ts'
+import type { TsunagiNode } from '../start/tsunagi-node.ts'
 
 /** The named resources on a node that commands can refer to. */
 export interface Inventory {

@@ -9,7 +9,7 @@ import { printable, printableWithColors } from '../base/terminal-text.ts'
 import { isAtom } from '../erlang/term/index.ts'
 import * as tsunagi from '../index.ts'
 import { type Observatory, openObservatory } from '../observe/index.ts'
-import type { TsunagiNode } from '../start/tsunagi.ts'
+import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { columns } from './output.ts'
 import { protectPrompt } from './prompt.ts'
 

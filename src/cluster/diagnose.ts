@@ -1,4 +1,5 @@
 import { TsunagiError } from '../base/errors.ts'
+import { NODE_INTERNALS } from '../base/node-argument.ts'
 import { isLoopbackHost, isOnThisMachine } from '../base/node-name.ts'
 import { instance, rejectUnknownOptions } from '../base/options.ts'
 import { type WaitOptions, withTimeout } from '../base/wait.ts'
@@ -43,7 +44,7 @@ export async function diagnose(
   options: WaitOptions = {},
 ): Promise<Diagnosis> {
   const node = await given
-  instance(node, 'node', 'a node', (it) => 'serviceHost' in it)
+  instance(node, 'node', 'a node', (it) => NODE_INTERNALS in it)
   rejectUnknownOptions(options, ['timeout', 'signal'])
   const peer = parsePeer(name, 'name')
   const { timeout = 30_000, signal } = options
@@ -134,9 +135,10 @@ export async function checkExposure(
 
 /** Returns the names in this machine's EPMD, and whether other machines can query it. */
 async function inspectLocalEpmd(
-  { serviceHost: { epmd, clock } }: LocalNode,
+  node: LocalNode,
   signal: AbortSignal,
 ): Promise<{ readonly open: boolean; readonly message?: string }> {
+  const { epmd, clock } = internalsOf(node)
   if (epmd === undefined) return { open: false }
   const names = await epmdDirectory(epmd, clock, signal)
     .names()

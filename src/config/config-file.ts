@@ -15,7 +15,7 @@ import {
   type Strategy,
   staticNodes,
 } from '../cluster/index.ts'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { jsonError } from './json-error.ts'
 import { conversionCommand } from './sys-config.ts'

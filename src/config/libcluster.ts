@@ -1,7 +1,7 @@
 import { withoutUndefined } from '../base/options.ts'
 import { dns, dnsSrv, erlangHosts, gossip, kubernetes, localEpmd, postgres, staticNodes } from '../cluster/index.ts'
 import { equal, isAtom, parse, type Term } from '../erlang/term/index.ts'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { type Setting, Settings } from './setting.ts'
 

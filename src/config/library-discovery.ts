@@ -1,7 +1,7 @@
 // The discovery settings of gen_cluster and KantanCluster.
 import { dns, dnsSrv, epmd, localEpmd, staticNodes } from '../cluster/index.ts'
 import { isAtom, isTuple, type Term } from '../erlang/term/index.ts'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 import { withSource } from './config-error.ts'
 import { libclusterTopologies, type LibclusterTopology as TopologyOptions } from './libcluster.ts'
 import { Setting, Settings } from './setting.ts'

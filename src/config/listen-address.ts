@@ -1,5 +1,5 @@
 import { isIPv6 } from 'node:net'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 
 /** A listen address from an environment variable or a command-line argument. */
 export interface ListenAddress {

@@ -1,6 +1,6 @@
 import { withoutUndefined } from '../base/options.ts'
 import { isAtom, isTuple, tuple } from '../erlang/term/index.ts'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 import { ConfigError } from './config-error.ts'
 import { charlistToString, Setting, Settings } from './setting.ts'
 import { readTerm } from './sys-config.ts'

@@ -1,5 +1,5 @@
 import { plainObject, withoutUndefined } from '../base/options.ts'
-import type { StartOptions } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
 import { variables } from './environment.ts'
 
 /** The node reads these itself, and knows more about them: for example, that an error should name the variable. */

@@ -3,7 +3,8 @@ import { LoadBalancer } from '../calls/caller/balancer.ts'
 import { SelectorCalls } from '../calls/caller/selector.ts'
 import { CallChannel } from '../calls/channel.ts'
 import { ModuleDirectory } from '../calls/modules.ts'
-import { Global } from '../erlang/kernel/global/global.ts'
+import type { Global } from '../erlang/kernel/global/global.ts'
+import { GlobalImpl } from '../erlang/kernel/global/global.ts'
 import { NameServer } from '../erlang/kernel/global/name-server.ts'
 import type { ErlangCall } from '../erlang/kernel/mesh/learned-names.ts'
 import { Mesh } from '../erlang/kernel/mesh/mesh.ts'
@@ -64,6 +65,6 @@ export class NodeServices {
     const selectors = new SelectorCalls(core, balancer, this.rpc)
 
     this.host = core.add(new NodeInternals(core, this.mesh, calls, selectors))
-    this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)
+    this.global = new GlobalImpl(visible ? core.add(new NameServer(core, this)) : undefined)
   }
 }

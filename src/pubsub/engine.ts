@@ -100,10 +100,7 @@ export interface ResolvedPubSubOptions {
 }
 
 /** The parts of the local node that engines can use. */
-export type PubSubHost = Pick<
-  LocalNode,
-  'name' | 'creation' | 'serviceHost' | 'pg' | 'rpc' | 'call' | 'drained' | 'whereis'
->
+export type PubSubHost = Pick<LocalNode, 'name' | 'creation' | 'pg' | 'rpc' | 'call' | 'drained' | 'whereis'>
 
 /** The pub/sub, as its engine sees it. None of the methods throws. */
 export interface EngineContext {
@@ -199,8 +196,8 @@ export interface EngineFactory {
   /** Shown in logs and by `inspect`: `mesh`. */
   readonly name: string
   readonly capabilities: EngineCapabilities
-  /** @throws OptionError, TsunagiError `ERR_NAME_TAKEN` */
+  /** @internal @throws OptionError, TsunagiError `ERR_NAME_TAKEN` */
   open(context: EngineContext): Engine
-  /** Whether `other` creates an engine with the same settings. Default: whether it is the same object. */
+  /** @internal Whether `other` creates an engine with the same settings. Default: whether it is the same object. */
   same?(other: EngineFactory): boolean
 }

@@ -39,7 +39,7 @@ export type {
   SubscribeOptions,
 } from './pubsub-options.ts'
 export type { Dropped, PubSubEvent, PubSubEvents, PubSubStats } from './pubsub-reports.ts'
-export type { Retained, RetainedStamp, RetainedValues, RetainOptions } from './retained.ts'
+export type { RetainOptions } from './retained.ts'
 export type { MessageStream } from './stream.ts'
 export { MessageError, type Subscription } from './subscription.ts'
 export type { Topic } from './topic.ts'

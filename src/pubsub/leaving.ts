@@ -1,6 +1,6 @@
 import type { NodeInternals } from '../node/node-internals.ts'
 import type { ShutdownParticipant } from '../node/shutdown.ts'
-import type { PubSub } from './pubsub.ts'
+import type { PubSubImpl } from './pubsub-impl.ts'
 
 /** The most time that subscribers get for the last messages. Nothing tells when a loop over a subscription is idle. */
 const MAX_SETTLE_MS = 5000
@@ -16,7 +16,7 @@ const MAX_SETTLE_MS = 5000
  */
 export function leavingPubSubs(
   { clock, shutdown }: NodeInternals,
-  open: ReadonlyMap<string, PubSub>,
+  open: ReadonlyMap<string, PubSubImpl>,
 ): ShutdownParticipant {
   const countDelivered = (): number => [...open.values()].reduce((sum, { stats }) => sum + stats.delivered, 0)
   let announced: { readonly at: number; readonly delivered: number } | undefined

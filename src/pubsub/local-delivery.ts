@@ -18,10 +18,10 @@ import {
 } from './delivery.ts'
 import { literalPrefix, matcher } from './pattern.ts'
 import type { PubSubReports } from './pubsub-reports.ts'
-import type { Subscription } from './subscription.ts'
+import type { SubscriptionImpl } from './subscription.ts'
 
 /** Excludes subscriptions from a broadcast. */
-export type ExcludeFilter = (subscription: Subscription) => boolean
+export type ExcludeFilter = (subscription: SubscriptionImpl) => boolean
 
 /** A message for the subscribers on this node. This is a class because one is allocated per message. */
 export class Dispatch {
@@ -200,7 +200,7 @@ export class Subscribers {
     return this.#topics.size
   }
 
-  add(subscription: Subscription): void {
+  add(subscription: SubscriptionImpl): void {
     const { topic, pattern } = subscription
     this.#size++
     if (subscription.terms !== undefined) this.#customDecodeCount++
@@ -213,7 +213,7 @@ export class Subscribers {
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, true)
   }
 
-  delete(subscription: Subscription): void {
+  delete(subscription: SubscriptionImpl): void {
     const { topic, pattern } = subscription
     const group = pattern ? this.#patterns.get(topic)?.group : this.#topics.get(topic)
     if (group === undefined || subscription.place === -1) return
@@ -245,7 +245,7 @@ export class Subscribers {
   }
 
   /** The subscriptions that get the messages of a topic, including pattern subscriptions. */
-  matching(topic: string, except: ExcludeFilter | undefined): Subscription[] {
+  matching(topic: string, except: ExcludeFilter | undefined): SubscriptionImpl[] {
     return this.#matchingGroups(topic).flatMap((group) => [...group].filter((it) => except?.(it) !== true))
   }
 
@@ -271,11 +271,11 @@ export class Subscribers {
   }
 
   /** The subscriptions to a topic, excluding pattern subscriptions. */
-  of(topic: string): Iterable<Subscription> {
+  of(topic: string): Iterable<SubscriptionImpl> {
     return this.#topics.get(topic) ?? []
   }
 
-  *all(): Generator<Subscription, void, undefined> {
+  *all(): Generator<SubscriptionImpl, void, undefined> {
     for (const group of [...this.#topics.values()]) yield* group
     for (const { group } of [...this.#patterns.values()]) yield* group
   }
@@ -340,7 +340,7 @@ export class Subscribers {
   }
 }
 
-function recipient(subscription: Subscription, original: SharedMessage): Recipient {
+function recipient(subscription: SubscriptionImpl, original: SharedMessage): Recipient {
   return {
     metadata: subscription.metadata,
     deliver: (message) => {
@@ -378,7 +378,7 @@ function cacheKey({ binaries, maps, floats, atoms }: DecodeOptions): string {
 /** The subscriptions to one topic or pattern, in the order they were added. Adding and deleting is O(1). */
 class SubscriberGroup {
   /** Deleted subscriptions leave holes, which are removed when there are many. */
-  #slots: (Subscription | undefined)[] = []
+  #slots: (SubscriptionImpl | undefined)[] = []
   #size = 0
   /** The number of active loops over `#slots`. The array cannot be compacted during a loop. */
   #activeLoops = 0
@@ -387,13 +387,13 @@ class SubscriberGroup {
     return this.#size
   }
 
-  add(subscription: Subscription): void {
+  add(subscription: SubscriptionImpl): void {
     subscription.place = this.#slots.length
     this.#slots.push(subscription)
     this.#size++
   }
 
-  delete(subscription: Subscription): void {
+  delete(subscription: SubscriptionImpl): void {
     if (this.#slots[subscription.place] !== subscription) return
     this.#slots[subscription.place] = undefined
     subscription.place = -1
@@ -402,7 +402,7 @@ class SubscriberGroup {
   }
 
   /** Iterates over a snapshot. */
-  *[Symbol.iterator](): Generator<Subscription, void, undefined> {
+  *[Symbol.iterator](): Generator<SubscriptionImpl, void, undefined> {
     for (const subscription of [...this.#slots]) if (subscription?.closed === false) yield subscription
   }
 
@@ -429,6 +429,6 @@ class SubscriberGroup {
   #compact(): void {
     if (this.#activeLoops > 0 || this.#slots.length < 2 * this.#size + 8) return
     this.#slots = this.#slots.filter((subscription) => subscription !== undefined)
-    for (const [place, subscription] of this.#slots.entries()) (subscription as Subscription).place = place
+    for (const [place, subscription] of this.#slots.entries()) (subscription as SubscriptionImpl).place = place
   }
 }

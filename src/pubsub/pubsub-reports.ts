@@ -12,7 +12,7 @@ import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
 import type { DropCause, DropDetail } from './engine.ts'
 import { SubscriberFailures } from './subscriber-failures.ts'
-import type { Subscription } from './subscription.ts'
+import type { Subscription, SubscriptionImpl } from './subscription.ts'
 
 /** Publishes each {@link PubSubEvent} together with the names of the node and the pub/sub. */
 const eventChannel = channelWithoutContext('tsunagi:pubsub:event')
@@ -84,7 +84,7 @@ export class PubSubReports {
     else if (this.#pending.length < MAX_PENDING_EVENTS) this.#pending.push(dropped)
   }
 
-  subscriberFailed(subscription: Subscription, error: unknown): void {
+  subscriberFailed(subscription: SubscriptionImpl, error: unknown): void {
     this.subscribers.failed(subscription, error, this.#clock.now())
     this.#logFailure(subscription.topic, error, 'a subscriber')
     this.#emit({ type: 'subscriber-error', error, subscription }, error, subscription)

@@ -6,7 +6,7 @@ import type { LocalNode } from '../node/local-node.ts'
 import { mesh } from './embedded/embedded-engine.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
 import { leavingPubSubs } from './leaving.ts'
-import { PubSub } from './pubsub.ts'
+import { PubSubImpl } from './pubsub-impl.ts'
 import { type PubSubOptions, resolvePubSubOptions } from './pubsub-options.ts'
 import type { RetainOptions } from './retained.ts'
 
@@ -15,7 +15,7 @@ const ELIXIR_PREFIX = 'Elixir.'
 /** The open pub/subs of a node by name. */
 export class PubSubs {
   readonly #host: LocalNode
-  readonly #open = new Map<string, PubSub>()
+  readonly #open = new Map<string, PubSubImpl>()
   #closed = false
 
   constructor(host: LocalNode) {
@@ -30,7 +30,7 @@ export class PubSubs {
    *
    * @throws OptionError, TsunagiError `ERR_CLOSED`
    */
-  get(given: string, options?: PubSubOptions): PubSub {
+  get(given: string, options?: PubSubOptions): PubSubImpl {
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#host.name} is closed`)
     const name = normalizedName(given)
     const existing = this.#open.get(name)
@@ -43,7 +43,7 @@ export class PubSubs {
     throw new OptionError(other, value, `the same options as before for the pub/sub ${name}`)
   }
 
-  list(): PubSub[] {
+  list(): PubSubImpl[] {
     return [...this.#open.values()]
   }
 
@@ -57,9 +57,9 @@ export class PubSubs {
     await Promise.all(Array.from(this.#open.values(), (pubsub) => pubsub.close()))
   }
 
-  #add(name: string, options: ResolvedPubSubOptions, chosenLimits: RetainOptions): PubSub {
+  #add(name: string, options: ResolvedPubSubOptions, chosenLimits: RetainOptions): PubSubImpl {
     const pubsub = withoutContext(
-      () => new PubSub(name, options, this.#host, () => this.#open.delete(name), chosenLimits),
+      () => new PubSubImpl(name, options, this.#host, () => this.#open.delete(name), chosenLimits),
     )
     this.#open.set(name, pubsub)
     return pubsub

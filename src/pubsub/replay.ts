@@ -6,7 +6,7 @@ import { type DecodeAs, LOSSLESS, SharedMessage, tryDecode } from './delivery.ts
 import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
 import { matcher } from './pattern.ts'
 import { decodeRetained, isLater, type Retained, type RetainedStamp, type RetainedValues } from './retained.ts'
-import type { Subscription } from './subscription.ts'
+import type { SubscriptionImpl } from './subscription.ts'
 
 /** Delivers retained values to subscriptions with `replay`. */
 export class Replay {
@@ -20,7 +20,7 @@ export class Replay {
   }
 
   /** Delivers the known values to a new subscription. For a pattern: one value per topic, the oldest first. */
-  begin(subscription: Subscription): void {
+  begin(subscription: SubscriptionImpl): void {
     for (const kept of this.#retainedFor(subscription)) {
       if (subscription.closed) return
       const message = tryDecode(subscription.terms ?? this.#terms, (terms) => decodeRetained(kept, terms))
@@ -63,7 +63,7 @@ export class Replay {
     return new SharedMessage({ topic, message, node: stamp.node, replayed: true }, this.#terms, encoded.bytes.length)
   }
 
-  #retainedFor({ topic, pattern }: Subscription): readonly Retained[] {
+  #retainedFor({ topic, pattern }: SubscriptionImpl): readonly Retained[] {
     if (!pattern) {
       const kept = this.#values.get(topic)
       return kept === undefined ? [] : [kept]

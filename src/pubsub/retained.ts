@@ -173,14 +173,14 @@ export class RetainedValues {
     }
   }
 
-  /** @internal Whether a stamp's time is too far ahead of this node's clock to be accepted. Optional for fakes. */
-  isTooFarAhead?(time: number): boolean {
+  /** Whether a stamp's time is too far ahead of this node's clock to be accepted. */
+  isTooFarAhead(time: number): boolean {
     return time > this.#wall() + MAX_CLOCK_SKEW_MS
   }
 
   /** Whether a value with this stamp would replace the known one. */
   isNews(topic: string, stamp: RetainedStamp): boolean {
-    if (this.isTooFarAhead?.(stamp.time)) return false
+    if (this.isTooFarAhead(stamp.time)) return false
     const known = this.#values.get(topic)
     return known === undefined || isLater(stamp, known.stamp)
   }

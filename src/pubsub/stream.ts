@@ -2,7 +2,8 @@ import type { Limits } from '../base/limits.ts'
 import { AsyncQueue } from '../base/queue.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { Delivery, Overflow, SharedMessage } from './delivery.ts'
-import { Subscription, type SubscriptionSettings } from './subscription.ts'
+import type { Subscription, SubscriptionSettings } from './subscription.ts'
+import { SubscriptionImpl } from './subscription.ts'
 
 /** The capacity of a stream that has an `overflow` policy. */
 const DEFAULT_CAPACITY = 1024
@@ -18,7 +19,18 @@ export interface StreamBuffer {
  * A subscription that is read with `for await`. If the reader falls too far behind, the subscription closes, and the
  * loop throws `ERR_LIMIT` after the buffered messages, unless `overflow` is set. Leaving the loop closes the subscription.
  */
-export class MessageStream<T = Term> extends Subscription implements AsyncIterableIterator<T, undefined> {
+export interface MessageStream<T = Term> extends Subscription, AsyncIterableIterator<T, undefined> {
+  /** Messages in the buffer. */
+  readonly length: number
+
+  /**
+   * Yields each message with its topic and sending node, for patterns. Takes messages from the same buffer as the
+   * subscription's own iterator.
+   */
+  deliveries(): AsyncGenerator<Delivery, void, undefined>
+}
+
+export class MessageStreamImpl<T = Term> extends SubscriptionImpl implements MessageStream<T> {
   readonly #capacity: number
   readonly #maxBytes: number
   readonly #overflow: Overflow | undefined
@@ -39,7 +51,6 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     this.#queue = new AsyncQueue({ ...buffer, onClose })
   }
 
-  /** Messages in the buffer. */
   get length(): number {
     return this.#queue.length
   }
@@ -72,10 +83,6 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     return this
   }
 
-  /**
-   * Yields each message with its topic and sending node, for patterns. Takes messages from the same buffer as the
-   * subscription's own iterator.
-   */
   deliveries(): AsyncGenerator<Delivery, void, undefined> {
     const generator = this.#deliveries()
     // A generator queues these calls behind a pending `next()`, which only closing the subscription can end.

@@ -1,7 +1,7 @@
 import type { Conditions } from '../base/conditions.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
 import { setLatest } from '../base/maps.ts'
-import type { SubscriberStreak, Subscription } from './subscription.ts'
+import type { SubscriberStreak, SubscriptionImpl } from './subscription.ts'
 
 const MAX_FAILING_TOPICS = 1000
 
@@ -22,16 +22,16 @@ export class SubscriberFailures {
   }
 
   /** Follows a new subscription if its topic is failing, so that its first success ends the topic's streak. */
-  subscribed(subscription: Subscription): void {
+  subscribed(subscription: SubscriptionImpl): void {
     if (this.#topics.size > 0 && this.#topics.has(subscription.topic)) this.#follow(subscription)
   }
 
-  failed(subscription: Subscription, error: unknown, now: number): void {
+  failed(subscription: SubscriptionImpl, error: unknown, now: number): void {
     const streak = subscription.failures ?? this.#follow(subscription)
     streak.failed(error, now)
   }
 
-  #follow(subscription: Subscription): SubscriberStreak {
+  #follow(subscription: SubscriptionImpl): SubscriberStreak {
     const { topic } = subscription
     const own = this.#createStreak(topic)
     let isCounted = false

@@ -21,11 +21,11 @@ import {
   unsupported,
 } from './pubsub-options.ts'
 import type { PubSubReports } from './pubsub-reports.ts'
-import { MessageStream } from './stream.ts'
+import { MessageStreamImpl } from './stream.ts'
 import {
   CallbackSubscription,
   type SchemaGate,
-  Subscription,
+  SubscriptionImpl,
   type SubscriptionOwner,
   type SubscriptionSettings,
 } from './subscription.ts'
@@ -40,7 +40,7 @@ export class SubscriptionFactory {
   readonly #subscribers: Subscribers
   readonly #owner: SubscriptionOwner
   /** Functions that remove each subscription's abort listener. */
-  readonly #abortCleanups = new Map<Subscription, () => void>()
+  readonly #abortCleanups = new Map<SubscriptionImpl, () => void>()
 
   constructor(host: LocalNode, options: ResolvedPubSubOptions, subscribers: Subscribers, reports: PubSubReports) {
     this.#host = host
@@ -59,7 +59,7 @@ export class SubscriptionFactory {
     topic: string,
     options: StreamOptions | CallbackOptions | ProcessOptions,
     gate: SchemaGate | undefined,
-  ): Subscription {
+  ): SubscriptionImpl {
     plainObject(options, 'options', 'an object of subscription options')
     if (this.#options.publishOnly) {
       throw new TsunagiError('ERR_UNSUPPORTED', 'cannot subscribe: the pub/sub has the publishOnly option')
@@ -97,7 +97,7 @@ export class SubscriptionFactory {
     return subscription
   }
 
-  #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): Subscription {
+  #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): SubscriptionImpl {
     if ('onMessage' in options && options.onMessage !== undefined) {
       rejectUnknownOptions(options, [...COMMON_OPTIONS, 'onMessage'])
       const subscription = new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
@@ -118,7 +118,7 @@ export class SubscriptionFactory {
     const { capacity = this.#options.capacity, overflow = this.#options.overflow } = options as StreamOptions
     if (capacity !== undefined) checkCapacity(capacity, 'capacity')
     if (overflow !== undefined) checkOverflow(overflow, 'overflow')
-    return new MessageStream(settings, { capacity, overflow, limits: internalsOf(this.#host).limits })
+    return new MessageStreamImpl(settings, { capacity, overflow, limits: internalsOf(this.#host).limits })
   }
 
   /** Undefined if the engine already decodes messages with these options. */
@@ -129,7 +129,7 @@ export class SubscriptionFactory {
     return DECODE_OPTIONS.every((key) => own[key] === usual[key]) ? undefined : own
   }
 
-  #ended(subscription: Subscription): void {
+  #ended(subscription: SubscriptionImpl): void {
     this.#subscribers.delete(subscription)
     this.#abortCleanups.get(subscription)?.()
     this.#abortCleanups.delete(subscription)
@@ -137,7 +137,7 @@ export class SubscriptionFactory {
 }
 
 /** A subscription that sends messages to a process of this node. Closes when the process terminates. */
-class ProcessSubscription extends Subscription {
+class ProcessSubscription extends SubscriptionImpl {
   readonly #internals: NodeInternals
   readonly #onEnd: ExitListener
 

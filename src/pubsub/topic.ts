@@ -1,18 +1,10 @@
 import { inspect } from 'node:util'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Pid, Term } from '../erlang/term/index.ts'
+import type { PubSub } from './pubsub.ts'
 import type { BroadcastOptions, CallbackOptions, ProcessOptions, StreamOptions } from './pubsub-options.ts'
 import type { MessageStream } from './stream.ts'
 import type { Subscription } from './subscription.ts'
-
-/** The methods of a pub/sub that a topic calls. */
-interface Broadcaster {
-  broadcast(topic: string, message: Term, options?: BroadcastOptions): boolean
-  broadcastFrom(from: Subscription | Pid, topic: string, message: Term, options?: BroadcastOptions): boolean
-  localBroadcast(topic: string, message: Term, options?: BroadcastOptions): void
-  directBroadcast(node: string, topic: string, message: Term, options?: BroadcastOptions): boolean
-  count(topic: string, options?: WaitOptions): Promise<Map<string, number>>
-}
 
 /** Options for a typed topic, which cannot be a pattern. */
 type Plain<Options> = Omit<Options, 'pattern'>
@@ -21,15 +13,37 @@ type Plain<Options> = Omit<Options, 'pattern'>
  * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
  * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
  */
-export class Topic<T = Term, Input = never> {
+export interface Topic<T = Term, Input = never> {
   readonly name: string
-  readonly #pubsub: Broadcaster
+
+  /** Like {@link PubSub.subscribe}. */
+  subscribe(options: Plain<CallbackOptions<T>> | Plain<ProcessOptions>): Subscription
+  subscribe(options?: Plain<StreamOptions>): MessageStream<T>
+
+  /** Like {@link PubSub.broadcast}. */
+  broadcast(message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.broadcastFrom}. */
+  broadcastFrom(from: Subscription | Pid, message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.localBroadcast}. */
+  localBroadcast(message: T | Input, options?: BroadcastOptions): void
+
+  /** Like {@link PubSub.directBroadcast}. */
+  directBroadcast(node: string, message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.count}. */
+  count(options?: WaitOptions): Promise<Map<string, number>>
+}
+
+export class TopicImpl<T = Term, Input = never> implements Topic<T, Input> {
+  readonly name: string
+  readonly #pubsub: PubSub
   readonly #subscribe: (options: StreamOptions | CallbackOptions | ProcessOptions) => Subscription
 
-  /** Use `pubsub.topic`. */
   constructor(
     name: string,
-    pubsub: Broadcaster,
+    pubsub: PubSub,
     subscribe: (options: StreamOptions | CallbackOptions | ProcessOptions) => Subscription,
   ) {
     this.name = name
@@ -37,34 +51,28 @@ export class Topic<T = Term, Input = never> {
     this.#subscribe = subscribe
   }
 
-  /** Like {@link PubSub.subscribe}. */
   subscribe(options: Plain<CallbackOptions<T>> | Plain<ProcessOptions>): Subscription
   subscribe(options?: Plain<StreamOptions>): MessageStream<T>
   subscribe(options: Plain<StreamOptions> | Plain<CallbackOptions<T>> | Plain<ProcessOptions> = {}): Subscription {
     return this.#subscribe(options as StreamOptions)
   }
 
-  /** Like {@link PubSub.broadcast}. */
   broadcast(message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.broadcast(this.name, message as Term, options)
   }
 
-  /** Like {@link PubSub.broadcastFrom}. */
   broadcastFrom(from: Subscription | Pid, message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.broadcastFrom(from, this.name, message as Term, options)
   }
 
-  /** Like {@link PubSub.localBroadcast}. */
   localBroadcast(message: T | Input, options?: BroadcastOptions): void {
     this.#pubsub.localBroadcast(this.name, message as Term, options)
   }
 
-  /** Like {@link PubSub.directBroadcast}. */
   directBroadcast(node: string, message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.directBroadcast(node, this.name, message as Term, options)
   }
 
-  /** Like {@link PubSub.count}. */
   count(options?: WaitOptions): Promise<Map<string, number>> {
     return this.#pubsub.count(this.name, options)
   }

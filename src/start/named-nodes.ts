@@ -2,7 +2,8 @@
 // end up where the application keeps its stores, so this file tracks the process's nodes from the call that starts them.
 import { OptionError } from '../base/errors.ts'
 import { internalsOf } from '../node/internals.ts'
-import type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
+import type { StartOptions } from './start-options.ts'
+import type { TsunagiNode } from './tsunagi-node.ts'
 
 /** A node of this process that is starting or running. */
 interface NamedNode {
@@ -33,7 +34,7 @@ export function startTracked(
 ): Promise<TsunagiNode> {
   const start = async (): Promise<TsunagiNode> => {
     // Imported lazily to keep importing the package fast.
-    const [{ TsunagiNode }] = await Promise.all([import('./tsunagi-node.ts'), after])
+    const [{ TsunagiNodeImpl }] = await Promise.all([import('./tsunagi-node-impl.ts'), after])
     const { withVariables } = await import('../config/start-variables.ts')
     const applied = await withVariables(options)
     named.options = applied
@@ -45,7 +46,7 @@ export function startTracked(
       const advice = 'Call startNode before you create a queue or a worker, or set TSUNAGI_STORE instead'
       throw new OptionError('stores', undefined, '', `stores: ${problem}. ${advice}`)
     }
-    return await TsunagiNode.start(applied)
+    return await TsunagiNodeImpl.start(applied)
   }
 
   const named: NamedNode = { starter, options, node: start() }

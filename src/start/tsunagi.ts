@@ -1,7 +1,6 @@
 import { startTracked } from './named-nodes.ts'
-import type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
-
-export type { StartOptions, TsunagiNode } from './tsunagi-node.ts'
+import type { StartOptions } from './start-options.ts'
+import type { TsunagiNode } from './tsunagi-node.ts'
 
 /**
  * Starts a node. It registers its name with the host's EPMD (or runs one), listens, and stays connected to the nodes in

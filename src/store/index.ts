@@ -18,22 +18,22 @@ export { FunctionError } from './functions/definition.ts'
 export type { FunctionInfo, FunctionOptions, RunOptions } from './functions/function-library.ts'
 export type { DefineOptions, Distributable, Functions, VersionedSource } from './functions/functions.ts'
 export type { Role, RoleKind } from './locks/candidates.ts'
-export { Leader, type LeaderEvents, type LeaderOptions } from './locks/leader.ts'
+export type { Leader, LeaderEvents, LeaderOptions } from './locks/leader.ts'
 export type { AcquiredLock } from './locks/locks.ts'
 export type { HoldOptions, LockHandle } from './locks/roles.ts'
-export { Singleton, type StartSingleton, type Stop } from './locks/singleton.ts'
+export type { Singleton, StartSingleton, Stop } from './locks/singleton.ts'
 export { withReplayToken } from './services/reply-wrappers.ts'
-export {
-  type InlineService,
+export type {
+  InlineService,
   Service,
-  type ServiceCallContext,
-  type ServiceContext,
-  type ServiceInstance,
-  type StartService,
+  ServiceCallContext,
+  ServiceContext,
+  ServiceInstance,
+  StartService,
 } from './services/service.ts'
-export { ServiceClient, type TypedServiceClient } from './services/service-client.ts'
-export { ServiceState } from './services/service-state.ts'
-export { Store } from './store.ts'
+export type { ServiceClient, TypedServiceClient } from './services/service-client.ts'
+export type { ServiceState } from './services/service-state.ts'
+export type { Store } from './store.ts'
 export type { StoreDefaults } from './store-defaults.ts'
 export type { Access, StoreOptions } from './store-options.ts'
 export type { Compute, ComputeContext, ComputeOptions } from './values/computations.ts'
@@ -42,8 +42,8 @@ export type { Key, KeyFilter } from './values/keys.ts'
 export { deleteKey, noChange } from './values/pending-update.ts'
 export type { ReadOptions } from './values/read-options.ts'
 export type { StoreEntry, StoreEvent, StoreEvents, StoreStats } from './values/store-core.ts'
-export { StoreWatch, type WatchEvent, type WatchOptions } from './values/store-watch.ts'
-export { Values } from './values/values.ts'
+export type { StoreWatch, WatchEvent, WatchOptions } from './values/store-watch.ts'
+export type { Values } from './values/values.ts'
 export type {
   Changes,
   CounterOptions,

@@ -16,10 +16,10 @@ import type { LocalNode } from '../node/local-node.ts'
 import type { Durability, Entry } from './engine/engine.ts'
 import { encodeValue } from './engine/stored-entry.ts'
 import { Version } from './engine/version.ts'
-import type { Functions } from './functions/functions.ts'
+import type { FunctionsImpl } from './functions/functions.ts'
 import { type Key, keyText, namespacePrefix, scanNamespace } from './values/keys.ts'
 import type { StoreCore } from './values/store-core.ts'
-import type { StoreWatch, WatchEvent } from './values/store-watch.ts'
+import type { StoreWatch, StoreWatchImpl, WatchEvent } from './values/store-watch.ts'
 import type { Values } from './values/values.ts'
 import type { IncrementOptions, PutOptions } from './values/write-options.ts'
 
@@ -82,7 +82,7 @@ interface KeySpace {
  */
 export class StoreServer {
   readonly #root: KeySpace
-  readonly #functions: Functions
+  readonly #functions: FunctionsImpl
   readonly #host: LocalNode
   readonly #core: StoreCore
   /** Decodes the values in replies. The store's options describe what JavaScript sees, so they do not apply. */
@@ -95,7 +95,7 @@ export class StoreServer {
   readonly #closing = new AbortController()
 
   /** @throws TsunagiError `ERR_NAME_TAKEN` */
-  constructor(values: Values, functions: Functions, host: LocalNode, core: StoreCore) {
+  constructor(values: Values, functions: FunctionsImpl, host: LocalNode, core: StoreCore) {
     const { name, terms } = core.options
     this.#root = { values, prefix: '' }
     this.#functions = functions
@@ -314,7 +314,8 @@ export class StoreServer {
       return errorReply(error)
     }
 
-    events.readValue = (entry) => this.#watchedValue(entry)
+    const watch = events as StoreWatchImpl
+    watch.readValue = (entry) => this.#watchedValue(entry)
     const forward = async (self: Process): Promise<void> => {
       self.monitor(from.pid)
       // The watcher's only message is the monitor's DOWN, which arrives when the caller exits.

@@ -2,7 +2,9 @@ import { randomUUID } from 'node:crypto'
 import { every, systemClock, type Timer } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { boolean, instance, integer, plainObject, resolveOptions, withDefaults } from '../base/options.ts'
-import { type StartOptions, TsunagiNode } from '../start/tsunagi-node.ts'
+import type { StartOptions } from '../start/start-options.ts'
+import type { TsunagiNode } from '../start/tsunagi-node.ts'
+import { TsunagiNodeImpl } from '../start/tsunagi-node-impl.ts'
 import { mesh } from '../store/index.ts'
 import { type Host, MemoryNetwork } from './memory-network.ts'
 import { PausableClock } from './pausable-clock.ts'
@@ -102,7 +104,7 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
     const host: Host = { name: `node${++this.#started}@127.0.0.1`, state: 'running', side: 0 }
     const clock = new PausableClock(given.clock ?? systemClock)
 
-    const node = await TsunagiNode.start(
+    const node = await TsunagiNodeImpl.start(
       { ...given, cookie, stores, name: host.name, clock, listen: false, epmd: false },
       { network: this.#network.attach(host) },
     )

@@ -1,4 +1,5 @@
 /** @module-tag build */
+import { NODE_INTERNALS } from '../../src/base/node-argument.ts'
 import 'reflect-metadata'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -197,7 +198,7 @@ it('fails calls immediately after the initial sync times out, until the sync com
   const [first, second] = [deferred(), deferred()]
   const waits = [first.promise, second.promise]
   const store = { ready: () => waits.shift() }
-  const node = { serviceHost: {}, discovered: async () => true, withStoreDefaults: () => ({}), store: () => store }
+  const node = { [NODE_INTERNALS]: {}, discovered: async () => true, withStoreDefaults: () => ({}), store: () => store }
   const opened = openStore(node as never, {})
   const call = opened()
   first.reject(late)

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
 import { atom } from '../../src/erlang/term/index.ts'
-import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
 
 // Clustorage's README: three nodes, of which `app1` is the loader.

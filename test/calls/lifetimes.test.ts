@@ -3,6 +3,7 @@
  * @module-tag slow
  */
 // Crosses the kinds of argument, result, interceptor, route and ending, and checks that a call leaves nothing behind.
+
 import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
@@ -11,6 +12,7 @@ import { runInNewContext } from 'node:vm'
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, currentCall, guardCall, type Interceptor } from '../../src/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { clusterOf, knowsProviders, toArray } from './support.ts'
 
 setFlagsFromString('--expose-gc')
@@ -207,7 +209,7 @@ async function check(ending: Ending): Promise<void> {
         if (collects) collectGarbage()
         const faults = all.filter(isFaulty).map(({ name, open }) => `${name}: ${JSON.stringify(open)}`)
         expect(faults.slice(0, 20), `${faults.length} of ${all.length}`).toEqual([])
-        expect(cluster.nodes.flatMap((node) => node.serviceHost.calls.running)).toEqual([])
+        expect(cluster.nodes.flatMap((node) => internalsOf(node).calls.running)).toEqual([])
       },
       { timeout: 15_000, interval: 200 },
     )

@@ -1,4 +1,5 @@
 // What depends on the whole lifetime of a call: retries of uploads, progress, stuck code, shutdown and balancing.
+
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { PassThrough, Readable } from 'node:stream'
@@ -7,6 +8,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { type CallInfo, currentCall, guardCall, type Interceptor, type ProxyCall } from '../../src/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { FakeClock } from '../../src/testing/index.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
@@ -124,7 +126,7 @@ it.each(['proxy', 'rpc'])('cancelRunning waits for the finally and cleanup of a 
   call?.catch(() => {})
   await started.promise
 
-  const { calls } = provider.serviceHost
+  const { calls } = internalsOf(provider)
   expect(calls.running).toEqual(['feed.follow'])
   await calls.cancelRunning()
   expect([steps, calls.running]).toEqual([['finally', 'cleanup'], []])
@@ -237,8 +239,8 @@ it('a stream that times out before its first item is no success on either side',
   await caller.proxy('feed', { signal: controller.signal }).follow?.()
   controller.abort(new DOMException('too late', 'TimeoutError'))
   await roundTrip(caller)
-  expect(caller.serviceHost.calls.core.processes.responseTimes.report()).toMatchObject([{ ok: 0, timeout: 1 }])
-  expect(provider.serviceHost.calls.stats.report()).toMatchObject([{ ok: 0, canceled: 1 }])
+  expect(internalsOf(caller).calls.core.processes.responseTimes.report()).toMatchObject([{ ok: 0, timeout: 1 }])
+  expect(internalsOf(provider).calls.stats.report()).toMatchObject([{ ok: 0, canceled: 1 }])
 })
 
 it('a method that an interceptor has given up on keeps its slot, and its signal aborts', async () => {
@@ -332,7 +334,7 @@ it('a provider counts a stream that times out after an item as canceled, and one
     controller.abort(new DOMException('stop', name))
   }
   await roundTrip(caller)
-  expect(provider.serviceHost.calls.stats.report()).toMatchObject([{ ok: 1, canceled: 1 }])
+  expect(internalsOf(provider).calls.stats.report()).toMatchObject([{ ok: 1, canceled: 1 }])
 })
 
 it('treats an error with a registered codec as expected', async () => {
@@ -347,7 +349,7 @@ it('treats an error with a registered codec as expected', async () => {
 
   await expect(node.proxy<{ get(): void }>('users').get()).rejects.toBeInstanceOf(NotFound)
 
-  expect(node.serviceHost.calls.core.processes.responseTimes.report()).toMatchObject([{ expected: 1, error: 0 }])
-  expect(node.serviceHost.calls.stats.report()).toMatchObject([{ expected: 1, error: 0 }])
+  expect(internalsOf(node).calls.core.processes.responseTimes.report()).toMatchObject([{ expected: 1, error: 0 }])
+  expect(internalsOf(node).calls.stats.report()).toMatchObject([{ expected: 1, error: 0 }])
   expect(logged).toEqual([])
 })

@@ -2,7 +2,9 @@
 import { networkInterfaces } from 'node:os'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { startEpmd } from '../../src/erlang/epmd/server.ts'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../src/start/start-options.ts'
+import { startNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
 import { launch, runCommand } from './support.ts'
 

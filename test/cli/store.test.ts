@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
-import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { MemoryCluster } from '../store/memory-engine.ts'
 import { Cluster } from '../support/cluster.ts'
 import { launch, runCommand } from './support.ts'

@@ -1,4 +1,5 @@
 /** @module-tag build */
+
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -10,8 +11,10 @@ import { createLogger } from '../../src/base/logger.ts'
 import type { ClusterOptions } from '../../src/cluster/named-cluster.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { startNode } from '../../src/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { getAbsenceTracker } from '../../src/observe/report/absences.ts'
-import type { StartOptions, TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../src/start/start-options.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { LogBook } from '../erlang/process/network.ts'
 import { startNodeProcess } from '../support/child.ts'
 import { freePort } from '../support/otp.ts'
@@ -98,7 +101,7 @@ it('a killed node is logged once, and is not reported missing after another proc
   const launch = async () => {
     const child = startNodeProcess(['--input-type=module', '--eval', script])
     const name = (await child.waitForOutput(/^I am /)).slice('I am '.length)
-    await vi.waitFor(() => expect(node.serviceHost.isOurs(atom(name))).toBe(true))
+    await vi.waitFor(() => expect(internalsOf(node).isOurs(atom(name))).toBe(true))
     return { child, name }
   }
   const { child, name } = await launch()

@@ -1,7 +1,8 @@
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { defaultLimits } from '../../src/base/limits.ts'
 import { splitNodeName } from '../../src/base/node-name.ts'
-import { Topology } from '../../src/cluster/topology.ts'
+import type { Topology } from '../../src/cluster/topology.ts'
+import { TopologyImpl } from '../../src/cluster/topology.ts'
 import type { TopologyOptions } from '../../src/cluster/topology-options.ts'
 import type { TopologyEvent } from '../../src/cluster/topology-reports.ts'
 import { ConnectError } from '../../src/erlang/link/errors.ts'
@@ -150,7 +151,7 @@ export class Stage {
 
   constructor(options: TopologyOptions, host = new FakeHost()) {
     this.host = host
-    this.topology = new Topology('app', options, host.host, () => {
+    this.topology = new TopologyImpl('app', options, host.host, () => {
       this.closed = true
     })
     void this.#collect()

@@ -72,7 +72,7 @@ describe('docs/reference/configuration.md', () => {
     const documented = Array.from(section.matchAll(/^\| `(\w+)` \|/gm), ([, option]) => option)
     const options = new Set([
       ...membersOf('src/erlang/peers/node-options.ts', 'NodeOptions'),
-      ...membersOf('src/start/tsunagi-node.ts', 'StartOptions'),
+      ...membersOf('src/start/start-options.ts', 'StartOptions'),
     ])
     expect(documented.sort()).toEqual([...options].sort())
     expect(TERM_OPTIONS.filter((option) => !section.includes(`\`${option}\``))).toEqual([])

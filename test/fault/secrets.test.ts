@@ -1,4 +1,5 @@
 /** @module-tag long */
+
 import { createPrivateKey, randomBytes } from 'node:crypto'
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { writeFileSync } from 'node:fs'
@@ -10,9 +11,12 @@ import { diagnose, gossip, postgres } from '../../src/cluster/index.ts'
 import { loadConfig } from '../../src/config/index.ts'
 import type { Process } from '../../src/erlang/process/process.ts'
 import { atom, isTuple, type Term, tuple } from '../../src/erlang/term/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { REPORTER } from '../../src/observe/report/report-service.ts'
 import { SECTIONS } from '../../src/observe/sections/sections.ts'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../src/start/start-options.ts'
+import { startNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { LogBook } from '../erlang/process/network.ts'
 import { Authority } from '../support/certificates.ts'
 import { startCommand } from '../support/child.ts'
@@ -224,7 +228,7 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
     app.acceptCounts,
     kv,
   )
-  capture(app.counts, app.serviceHost, app.cookieSource ?? '')
+  capture(app.counts, internalsOf(app), app.cookieSource ?? '')
 
   // Configurations with an error near a secret, and command output.
   const file = (name: string, text: string): string => {

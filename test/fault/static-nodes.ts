@@ -1,5 +1,5 @@
 import { fileURLToPath } from 'node:url'
-import type { StartOptions } from '../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../src/start/start-options.ts'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 

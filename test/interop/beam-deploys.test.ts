@@ -1,8 +1,10 @@
 /** @module-tag slow */
+
 import { dirname } from 'node:path'
 import { expect, it } from 'vitest'
 import { createClient } from '../../src/elixir/client/index.ts'
 import { atom } from '../../src/erlang/term/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { Folder } from '../config/folder.ts'
 import { OsProcess } from '../support/os-process.ts'
 import type { OtpNode } from '../support/otp.ts'
@@ -155,7 +157,7 @@ describeOtp(
       await old.eval('System.stop()')
       await sees(old, 'Process.info(Process.whereis(:held), :monitored_by) |> elem(1) |> length()', '2')
       expect(await Promise.all([shop.where(), shop.where()])).toEqual([next.name, next.name])
-      const late = node.serviceHost.selectors.rpc.call(old.name, 'Elixir.Shop', 'where', [], {}, DRAIN)
+      const late = internalsOf(node).selectors.rpc.call(old.name, 'Elixir.Shop', 'where', [], {}, DRAIN)
       await expect(late).rejects.toMatchObject({ code: 'ERR_RPC_REFUSED', reason: atom('unavailable') })
       await old.eval('send(:held, :continue)')
       expect(await running).toBe(old.name)

@@ -13,6 +13,7 @@ import { type Check, type Diagnosis, diagnose, type Step } from '../../src/clust
 import { DFLAG, ourFlags } from '../../src/erlang/link/flags.ts'
 import { Setup } from '../../src/erlang/link/setup.ts'
 import { dialTcp } from '../../src/erlang/link/tcp.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { Folder } from '../config/folder.ts'
 import { lookupRaw, registerRaw } from '../erlang/link/raw-epmd.ts'
 import { startNodeProcess } from '../support/child.ts'
@@ -156,7 +157,7 @@ describeOtp('diagnose', (release) => {
       expect(failed(diagnosis)).toMatchObject({ step: 'protocol', code: 'ERR_CONNECT_SIMULTANEOUS' })
     } else {
       expect(diagnosis.healthy).toBe(true)
-      expect(node.serviceHost.linkState(erl.name).welcome).toBe('ok_simultaneous')
+      expect(internalsOf(node).linkState(erl.name).welcome).toBe('ok_simultaneous')
     }
     socket.destroy()
     trap.close()

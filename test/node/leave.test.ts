@@ -8,7 +8,7 @@ import { listNames } from '../../src/erlang/epmd/client.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { type From, guardCall, type LockHandle, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
 import { internalsOf } from '../../src/node/internals.ts'
-import { storeInternals } from '../../src/store/store.ts'
+import { storeInternals } from '../../src/store/store-impl.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { Cluster, event } from '../support/cluster.ts'
 

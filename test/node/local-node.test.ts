@@ -3,6 +3,7 @@ import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { ConnectError } from '../../src/erlang/link/errors.ts'
 import type { NodeEvent } from '../../src/erlang/peers/node-reports.ts'
 import { atom, type Term } from '../../src/erlang/term/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import { Cluster, event } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
@@ -140,7 +141,7 @@ describe('a node', () => {
     const server = await b.start({ handleCall: (request) => request }, { name: 'echo' })
     // Pings are answered after the hello, in order.
     await Promise.all([a.ping(b.name), b.ping(a.name)])
-    const link = a.serviceHost.linkTo(atom(b.name))!
+    const link = internalsOf(a).linkTo(atom(b.name))!
     // Many calls, because the nodes may send other messages at the same time.
     const signalsOf = async (call: () => Promise<Term>) => {
       const before = a.links()[0]!

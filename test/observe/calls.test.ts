@@ -2,6 +2,7 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/protocol/call-stats.ts'
 import { Actor, type TsunagiNode } from '../../src/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { openDashboard } from '../../src/observe/dashboard.ts'
 import { buildCalls } from '../../src/observe/sections/calls-section.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
@@ -11,7 +12,7 @@ import { FakeCluster } from './fake-cluster.ts'
 import { parseMetrics } from './http/prometheus.ts'
 
 const NO_CALLS = { ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0 }
-const countsOf = (node: TsunagiNode) => node.serviceHost.calls.stats.report()
+const countsOf = (node: TsunagiNode) => internalsOf(node).calls.stats.report()
 
 describe('a provider', () => {
   it.each(['proxy', 'rpc'])('counts each call through %s once, by its result', async (route) => {
@@ -66,7 +67,7 @@ describe('a provider', () => {
     let blockedMs = 0
     const clock = { now: () => timers.now() + blockedMs, after: timers.after.bind(timers) }
     const [node] = (await clusterOf(1, { clock })).nodes
-    const { durations, responseTimes } = node.serviceHost.calls.core.processes
+    const { durations, responseTimes } = internalsOf(node).calls.core.processes
     for (const each of Object.values(durations)) each.enable()
     const shop = { pay: (ms: number) => (blockedMs += ms) }
     node.expose({ shop })

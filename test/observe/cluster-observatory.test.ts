@@ -1,7 +1,9 @@
 /** @module-tag long */
+
 import { describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { redactedFields } from '../../src/erlang/term/redaction.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { Observatory, TailMessage } from '../../src/observe/schema/observatory.ts'
 import { Authority } from '../support/certificates.ts'
@@ -154,7 +156,7 @@ describe('an observatory', () => {
     const c = await cluster.start('c', { mesh: false, connectTo: a.name })
     for (const node of [b, c]) expect(await node.ping(a.name)).toBe('pong')
     // Simulate a killed process. Nothing tries to reconnect to it.
-    b.serviceHost.linkTo(atom(a.name))?.close('disconnect')
+    internalsOf(b).linkTo(atom(a.name))?.close('disconnect')
     const verdictOf = (observatory: Observatory) => observatory.section('overview').verdict
     await using first = openObservatory(a, { actions: true })
     await using other = openObservatory(c)

@@ -15,7 +15,7 @@ import { GenServer, noReply } from '../../src/erlang/process/gen-server.ts'
 import { asInternalCall } from '../../src/erlang/process/response-times.ts'
 import type { Term } from '../../src/erlang/term/index.ts'
 import { openTelemetry } from '../../src/observe/open-telemetry.ts'
-import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
 
 const exporter = new InMemorySpanExporter()

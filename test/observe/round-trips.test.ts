@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../src/base/node-argument.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import { RoundTripMeter } from '../../src/observe/report/meters.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
@@ -11,7 +12,7 @@ async function meterAfterFirstPing() {
   const clock = new FakeClock(1000)
   const peers = [PEER]
   const call = vi.fn(async () => 'yes')
-  const node = { name: 'a@127.0.0.1', nodes: () => peers, call, serviceHost: { clock } }
+  const node = { name: 'a@127.0.0.1', nodes: () => peers, call, [NODE_INTERNALS]: { clock } }
   const meter = new RoundTripMeter(node as unknown as LocalNode)
 
   meter.measure(INTERVAL_MS)

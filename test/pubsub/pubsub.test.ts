@@ -6,7 +6,7 @@ import { EncodeError } from '../../src/index.ts'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
-import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
 import { event } from './inbox.ts'
 

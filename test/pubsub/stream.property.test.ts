@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import type { StandardResult } from '../../src/erlang/kernel/rpc/schema.ts'
 import { type Overflow, SharedMessage } from '../../src/pubsub/delivery.ts'
-import { MessageStream } from '../../src/pubsub/stream.ts'
+import { MessageStreamImpl } from '../../src/pubsub/stream.ts'
 import { SchemaGate } from '../../src/pubsub/subscription.ts'
 import { randomRuns, sum, takeAny } from '../support/random-runs.ts'
 
@@ -13,7 +13,11 @@ const MAX_BYTES = 100
 function subscribe(capacity: number, overflow: Overflow, maxBytes: number, gate?: SchemaGate) {
   const owner = { ended() {}, failed() {}, lost() {} }
   const settings = { topic: 't', pattern: false, metadata: undefined, terms: undefined, replay: false, gate, owner }
-  const stream = new MessageStream<number>(settings, { capacity, overflow, limits: { mailboxBytes: maxBytes * KiB } })
+  const stream = new MessageStreamImpl<number>(settings, {
+    capacity,
+    overflow,
+    limits: { mailboxBytes: maxBytes * KiB },
+  })
   // Sizes are in KiB, and include the overhead of a message and of a validation.
   const send = (message: number, size: number) => {
     const wireBytes = size * KiB - 256 - (gate ? KiB : 0)

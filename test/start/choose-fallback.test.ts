@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { foundingOf } from '../../src/engines/embedded/founding/founding.ts'
-import { TsunagiNode } from '../../src/start/tsunagi-node.ts'
+import { TsunagiNodeImpl } from '../../src/start/tsunagi-node-impl.ts'
 import { mesh } from '../../src/store/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { startNodeProcess } from '../support/child.ts'
@@ -26,7 +26,7 @@ afterEach(() => {
 })
 
 async function start(options = {}, about = {}) {
-  const node = await TsunagiNode.start(
+  const node = await TsunagiNodeImpl.start(
     { cookie: 'c', listen: false, epmd: false, logger: silentLogger, ...options },
     about,
   )

@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../src/base/node-argument.ts'
 import { atom, tuple } from '../../src/index.ts'
 import { ANNOUNCEMENT, packIdentity, STORE_TAG, unpackIdentity } from '../../src/store/engine/engine-identity.ts'
 import { EngineGuard } from '../../src/store/engine-guard.ts'
@@ -24,14 +25,20 @@ it('keeps excluding a peer with another engine, whatever else the peer sends', a
 function guardWithPeer() {
   const [clock, serve, followCluster] = [new FakeClock(), vi.fn(), vi.fn()]
   const [end, monitor, unfollow, error, sendToName] = [vi.fn(), vi.fn(), vi.fn(), vi.fn(), vi.fn()]
-  const serviceHost = {
+  const internals = {
     serve: serve.mockReturnValue({ monitor, end }),
     followCluster: followCluster.mockReturnValue(unfollow),
     clusters: { shares: (node: string) => node === 'b' },
     groups: { setStoreId() {} },
     linkTo: () => ({ send: { sendToName } }),
   }
-  const host = { clock, serviceHost, logger: { error }, whereis() {}, ping: () => new Promise(() => {}) }
+  const host = {
+    clock,
+    [NODE_INTERNALS]: internals,
+    logger: { error },
+    whereis() {},
+    ping: () => new Promise(() => {}),
+  }
   const status = { nodes: [] as string[], server: { id: '1' } }
   const engine = { status: () => status, session: { isValid: true }, ready: async () => {} }
   const guard = EngineGuard.open(host as never, 'shop', 'redis', engine as never) as EngineGuard

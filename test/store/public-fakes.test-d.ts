@@ -1,13 +1,9 @@
 import { expectTypeOf, it } from 'vitest'
 import type { TsunagiNode } from '../../src/index.ts'
-import type { RetainedValues } from '../../src/pubsub/index.ts'
 import type { Leader, ServiceClient, Store, StoreOptions } from '../../src/store/index.ts'
 
-type Public<T> = { [K in keyof T]: T[K] }
-
-it('a fake needs no internal members that were added later', () => {
-  expectTypeOf<Pick<ServiceClient, 'name' | 'node' | 'call'>>().toExtend<Public<ServiceClient>>()
-  expectTypeOf<Omit<RetainedValues, 'isTooFarAhead'>>().toExtend<Public<RetainedValues>>()
+it('a fake needs no internal members', () => {
+  expectTypeOf<Pick<ServiceClient, 'name' | 'node' | 'call'>>().toExtend<ServiceClient>()
 })
 
 it('wrappers and fakes of node.store get exactly the options', () => {

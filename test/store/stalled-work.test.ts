@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { Conditions } from '../../src/base/conditions.ts'
+import { NODE_INTERNALS } from '../../src/base/node-argument.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import type { EngineStatus } from '../../src/store/engine/engine.ts'
 import { reportLostRoles, trackStart, watchSingleCopy } from '../../src/store/stalled-work.ts'
@@ -9,7 +10,12 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 function setUp() {
   const [clock, warn] = [new FakeClock(), vi.fn()]
   const conditions = new Conditions(clock)
-  const node = { name: 'a@host', clock, conditions, serviceHost: { clock, logger: { warn } } } as unknown as LocalNode
+  const node = {
+    name: 'a@host',
+    clock,
+    conditions,
+    [NODE_INTERNALS]: { clock, logger: { warn } },
+  } as unknown as LocalNode
   const isReported = () => conditions.list().length + conditions.notices().length > 0
   return { clock, conditions, node, warn, isReported }
 }

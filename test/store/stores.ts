@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import type { Store, StoreOptions, Values } from '../../src/store/index.ts'
 import type { Cluster } from '../support/cluster.ts'
 

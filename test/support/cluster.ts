@@ -1,7 +1,9 @@
 import { once } from 'node:events'
 import type { Logger } from '../../src/base/logger.ts'
 import type { LocalNode, LocalNodeEvents } from '../../src/node/local-node.ts'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../src/start/start-options.ts'
+import { startNode } from '../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { freePort } from './otp.ts'
 
 /** The nodes of a single test, connected over loopback and closed together. */

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto'
 import { setLatest } from '../../base/maps.ts'
 import { addAbortCallback, pause, removeAbortCallback } from '../../base/wait.ts'
 import type { LockHandle } from '../../store/locks/roles.ts'
-import type { StoreInternals } from '../../store/store.ts'
+import type { StoreInternals } from '../../store/store-impl.ts'
 
 /** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */
 const CHECK_INTERVAL_MS = 1

@@ -58,7 +58,7 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
   const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
   const connection = connect(given.connection)
-  const backend = new TsunagiBackend(connection, name, given.prefix ?? 'bull', role)
+  const backend = new TsunagiBackendImpl(connection, name, given.prefix ?? 'bull', role)
 
   if (this instanceof EventEmitter) identifyJobsOf(this)
 
@@ -78,7 +78,7 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
     connection.client.then(register).catch(() => {})
   }
   return backend
-} satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
+} satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as unknown as TsunagiBackendFactory
 
 const WORKER_PAUSED = Symbol('worker paused')
 const WORKER_CLOSING = Symbol('worker closing')
@@ -95,7 +95,9 @@ const Operations = EventEmitter as unknown as new () => EventEmitter & {
 }
 
 /** A replacement for BullMQ's Redis backend that stores queues in the cluster. */
-export class TsunagiBackend extends Operations implements IQueueBackend {
+export type TsunagiBackend = IQueueBackend
+
+export class TsunagiBackendImpl extends Operations implements IQueueBackend {
   /** The shortest blocking wait, in seconds. */
   readonly minimumBlockTimeout = 0.001
   readonly maximumBlockTimeout = 10
@@ -152,7 +154,6 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     await client.replicated
   }
 
-  /** @internal */
   [SEND_FOR_JOB]<Result>(identity: JobIdentity | undefined, send: () => Result): Result {
     this.#caller = identity
     try {
@@ -197,10 +198,10 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   static {
     for (const name of operationNames) {
       if ((ADAPTED_OPERATIONS as readonly OperationName[]).includes(name)) continue
-      const forward = function (this: TsunagiBackend, ...args: never) {
+      const forward = function (this: TsunagiBackendImpl, ...args: never) {
         return this.#execute(name, ...(args as Arguments<typeof name>))
       }
-      Object.defineProperty(TsunagiBackend.prototype, name, { value: forward, configurable: true, writable: true })
+      Object.defineProperty(TsunagiBackendImpl.prototype, name, { value: forward, configurable: true, writable: true })
     }
   }
 
@@ -287,8 +288,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   /** Returns a backend for another queue that shares this backend's connection. */
-  forQueue(name: string, prefix = this.#prefix): TsunagiBackend {
-    return new TsunagiBackend({ client: this.#connection.client }, name, prefix)
+  forQueue(name: string, prefix = this.#prefix): TsunagiBackendImpl {
+    return new TsunagiBackendImpl({ client: this.#connection.client }, name, prefix)
   }
 
   toKey(type: string): string {

@@ -1,5 +1,5 @@
-import { shutdownOf } from '../../base/node-argument.ts'
 import type { TsunagiNode } from '../../index.ts'
+import { internalsOf } from '../../node/internals.ts'
 
 /** A `Worker`, or a `QueueEvents`. */
 export interface Consumer {
@@ -22,7 +22,7 @@ export function closeAtLeave(consumer: Consumer, isWorker: boolean, node: Tsunag
     consumer.lockManager?.getTrackedJobIds().map((id) => `job ${id} of the queue ${JSON.stringify(consumer.name)}`) ??
     []
 
-  const shutdown = shutdownOf(node)
+  const shutdown = internalsOf(node).shutdown
   void finished.then(
     isWorker ? shutdown.during('intake', close, { kind: 'job', holders }) : shutdown.during('close', close),
   )

@@ -5,6 +5,7 @@ import { withoutUndefined } from '../../base/options.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
 import type { Service, ServiceClient, StartService, Store, StoreOptions } from '../../store/index.ts'
+import type { ServiceClientImpl } from '../../store/services/service-client.ts'
 import { clientId } from './clients.ts'
 import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
@@ -216,7 +217,7 @@ export class QueueClient {
   #timeoutError(timeoutMs: number): TsunagiError {
     const why =
       this.#service.node === undefined
-        ? `no reachable process serves them${this.#service.describeHolder?.() ?? ''}`
+        ? `no reachable process serves them${(this.#service as ServiceClientImpl).describeHolder() ?? ''}`
         : `${this.#service.node} serves them`
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }

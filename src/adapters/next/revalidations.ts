@@ -10,12 +10,13 @@
 //   replaced:HASH   this prerendered route was rendered again, so evicting that render must not revive the build's
 //
 // Deleting a tag's key would revive its entries, and the number of tags is unlimited, so they share 65,536 slots.
+
 import { createHash } from 'node:crypto'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
-import { shutdownOf } from '../../base/node-argument.ts'
 import { wallClock } from '../../base/timers.ts'
 import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { TsunagiNode } from '../../index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import { noChange, type Store, Version } from '../../store/index.ts'
 import type { BuildOutput } from './build-output.ts'
 import { type Durations, localTime } from './cache.ts'
@@ -49,7 +50,7 @@ export class Revalidations {
   constructor(node: TsunagiNode) {
     this.#node = node
     this.store = node.store({ name: 'next-tags', keep: 'all' })
-    const shutdown = shutdownOf(node)
+    const shutdown = internalsOf(node).shutdown
     shutdown.add({
       has: (kind) => kind === 'job' && this.#storing !== undefined,
       advance: (phase) => {
@@ -164,7 +165,7 @@ export class Revalidations {
         return
       } catch (err) {
         const message = `a Next.js revalidation could not be stored, and will be retried: ${errorMessage(err)}`
-        if (attempt === 0) this.#node.serviceHost.logger.warn({ err }, message)
+        if (attempt === 0) this.#node.logger.warn({ err }, message)
         await pause(RETRY_MS, this.#node.clock, new AbortController().signal, { keepAlive: true })
       }
     }

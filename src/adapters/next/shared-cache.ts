@@ -142,7 +142,7 @@ export class SharedCache implements Cache {
 
   #warn(err: unknown): void {
     const message = `Next.js renders without the shared cache until it responds: ${errorMessage(err)}`
-    this.#node.serviceHost.logger.warn({ err }, message)
+    this.#node.logger.warn({ err }, message)
   }
 }
 

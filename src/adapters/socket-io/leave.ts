@@ -1,7 +1,7 @@
 import type { Server } from 'socket.io'
 import { systemClock } from '../../base/clock.ts'
-import { shutdownOf } from '../../base/node-argument.ts'
 import type { TsunagiNode } from '../../index.ts'
+import { internalsOf } from '../../node/internals.ts'
 
 /** How long `disconnect` handlers get while the node still works as usual. Nothing tells when they have finished. */
 const DISCONNECT_HANDLERS_MS = 1000
@@ -39,5 +39,5 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
     if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
   }
-  return shutdownOf(node).during('intake', disconnect, { kind: 'request' })
+  return internalsOf(node).shutdown.during('intake', disconnect, { kind: 'request' })
 }

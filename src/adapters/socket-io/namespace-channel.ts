@@ -10,7 +10,8 @@ import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
-import type { Delivery, EngineFactory, PubSub, PubSubEvents, Subscription } from '../../pubsub/index.ts'
+import type { Delivery, EngineFactory, PubSubEvents, Subscription } from '../../pubsub/index.ts'
+import type { PubSubImpl } from '../../pubsub/pubsub-impl.ts'
 import { type AdapterMessage, expandMessage, fromTerm } from './messages.ts'
 
 /** Term options that make payloads behave like JSON, with arbitrary string keys, regardless of the node's options. */
@@ -54,7 +55,7 @@ export class NamespaceChannel {
   readonly #options: ChannelOptions
   /** Undefined until the node has started. */
   #link:
-    | { readonly node: TsunagiNode; readonly pubsub: PubSub; readonly messages: Subscription; close(): void }
+    | { readonly node: TsunagiNode; readonly pubsub: PubSubImpl; readonly messages: Subscription; close(): void }
     | undefined
   /** Messages that wait until the engine can take them. Undefined from then on. */
   #unsent: Term[] | undefined = []
@@ -171,9 +172,9 @@ export class NamespaceChannel {
     this.#link?.close()
   }
 
-  #open(node: TsunagiNode): PubSub {
+  #open(node: TsunagiNode): PubSubImpl {
     const { name, engine, namespace, uid, events, onResponse, onWithdrawal } = this.#options
-    const pubsub = node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) })
+    const pubsub = node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) }) as PubSubImpl
     const messages = pubsub.subscribe(namespace, { onMessage: (term, delivery) => this.#receive(term, delivery) })
     const responses = pubsub.subscribe(uid, { onMessage: onResponse })
     // Each namespace adds listeners, so there is no sensible limit.

@@ -7,13 +7,13 @@ import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { postgres } from '../../engines/database/postgres/index.ts'
 import { redis } from '../../engines/database/redis/index.ts'
 import { mesh } from '../../engines/embedded/embedded-engine.ts'
-import { TsunagiNode } from '../../start/tsunagi-node.ts'
+import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
 import { readStoreUrl } from '../../start/tsunagi-store-url.ts'
 import { remoteSteps } from '../../store/backup/backup-server.ts'
 import { type BackupSteps, localSteps } from '../../store/backup/backup-steps.ts'
 import type { EngineFactory } from '../../store/engine/engine.ts'
-import { storeInternals } from '../../store/store.ts'
 import type { StoreDefaults } from '../../store/store-defaults.ts'
+import { storeInternals } from '../../store/store-impl.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
 import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
 import { UsageError } from '../usage-error.ts'
@@ -102,7 +102,7 @@ async function withOwnStore<T>(
   timeout: number,
   action: (steps: BackupSteps) => Promise<T>,
 ): Promise<T> {
-  const node = await TsunagiNode.start(
+  const node = await TsunagiNodeImpl.start(
     { name: `${visitorName()}@127.0.0.1`, cookie: randomUUID(), listen: false, epmd: false },
     {},
   )

@@ -5,7 +5,8 @@ import { withoutUndefined } from '../../base/options.ts'
 import { localEpmd } from '../../cluster/strategies/epmd.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
-import { TsunagiNode } from '../../start/tsunagi-node.ts'
+import type { TsunagiNode } from '../../start/tsunagi-node.ts'
+import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
 import { describeFailure } from '../failure.ts'
 import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
 
@@ -22,7 +23,7 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
 
   const token = randomBytes(16).toString('hex')
   // Unlike `startNode`, this ignores the variables that would join the demo to a real cluster.
-  const node = await TsunagiNode.start({
+  const node = await TsunagiNodeImpl.start({
     name,
     // The demo has its own EPMD, so this finds no other nodes on the machine.
     topologies: { demo: { strategy: localEpmd() } },

@@ -15,7 +15,7 @@ import { prepareCall, type Spec, spec } from './spec.ts'
 import { term } from './type.ts'
 
 /** The node that makes the calls, from `startNode`. */
-export type ClientNode = Pick<LocalNode, 'serviceHost'>
+export type ClientNode = LocalNode
 
 /** A node name, a pattern such as `my_app@*`, or a list of them. Each call goes to one matching node. */
 export type ClientTarget = NodeSelector['nodes']

@@ -5,7 +5,7 @@ import type { Term } from '../../erlang/term/term.ts'
  * are internal.
  */
 export interface Type {
-  /** @internal The JavaScript values that this type takes, for error messages: `an integer`. */
+  /** The JavaScript values that this type takes, for error messages: `an integer`. */
   readonly expected: string
   /** @internal Whether a JavaScript value is of the right kind. The contents of collections are checked by `encode`. */
   accepts(value: unknown): boolean

@@ -11,10 +11,26 @@ import { failRemoteCall, removeRequestMonitor } from './monitors.ts'
 import { sendMessage } from './send.ts'
 
 /** The caller of a GenServer, passed to `handleCall`. Keep it to reply later. Each call gets one reply. */
-export class From {
+export interface From {
   /** The caller. */
   readonly pid: Pid
   /** Identifies the call for the caller. */
+  readonly tag: Term
+
+  /**
+   * Sends the reply. The reply is dropped if the caller has exited or is no longer waiting, or if the server has
+   * exited.
+   *
+   * @returns false if the connection to the caller is over its high-water mark, or the reply cannot be sent to this
+   *   caller: the send buffer is full, the caller's node would exceed its atom limit, or the caller's tag cannot be
+   *   encoded. In the latter cases the caller waits until its timeout. Other callers are not affected.
+   * @throws TsunagiError `ERR_ENCODE` if the value cannot be encoded.
+   */
+  reply(value: Sendable): boolean
+}
+
+export class FromImpl implements From {
+  readonly pid: Pid
   readonly tag: Term
   readonly #server: LocalProcess
   #answered = false
@@ -26,15 +42,6 @@ export class From {
     server.callReceived()
   }
 
-  /**
-   * Sends the reply. The reply is dropped if the caller has exited or is no longer waiting, or if the server has
-   * exited.
-   *
-   * @returns false if the connection to the caller is over its high-water mark, or the reply cannot be sent to this
-   *   caller: the send buffer is full, the caller's node would exceed its atom limit, or the caller's tag cannot be
-   *   encoded. In the latter cases the caller waits until its timeout. Other callers are not affected.
-   * @throws TsunagiError `ERR_ENCODE` if the value cannot be encoded.
-   */
   reply(value: Sendable): boolean {
     if (this.#server.ended) return false
     if (!this.#answered) this.#server.callAnswered()

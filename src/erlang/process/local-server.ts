@@ -13,7 +13,7 @@ import type { CallOptions } from './address.ts'
 import { call } from './call.ts'
 import { attachCarrier, getCarrier, readTraceToken, serveCall, tracesIncoming } from './call-trace.ts'
 import { EXIT, ExitError, type ExitSource, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
-import { From } from './from.ts'
+import { FromImpl } from './from.ts'
 import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
 import {
   makeServer,
@@ -296,7 +296,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   #handleUrgent(message: Term): void {
     const [label, from, content] = message as Tuple
     if (label === EXIT) this.stop(content)
-    else answerSystem(this, new From(this, from as Tuple), content)
+    else answerSystem(this, new FromImpl(this, from as Tuple), content)
   }
 
   #handle(message: Term): PromiseLike<void> | undefined {
@@ -307,7 +307,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     if (isTuple(message)) {
       const label = message[0]
       if (message.length === 3 && label === GEN_CALL && isFromTuple(message[1])) {
-        return this.#handleCall(new From(this, message[1]), message)
+        return this.#handleCall(new FromImpl(this, message[1]), message)
       }
       if (message.length === 2 && label === GEN_CAST) return this.#handleCast(message[1])
       if (this.#isUrgent(message)) {
@@ -332,7 +332,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     return undefined
   }
 
-  #handleCall(from: From, message: Tuple): PromiseLike<void> | undefined {
+  #handleCall(from: FromImpl, message: Tuple): PromiseLike<void> | undefined {
     const request = fromIncomingTerm(message[2], this.valueOptions)
     if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
 
@@ -346,13 +346,13 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     return undefined
   }
 
-  #measureCall(from: From, request: Term, message: Tuple) {
+  #measureCall(from: FromImpl, request: Term, message: Tuple) {
     const { served } = this.table.durations
     const handle = () => this.#runCallHandler(from, request, message)
     return served.isEnabled ? served.run('call', this.#label, handle) : handle()
   }
 
-  #runCallHandler(from: From, request: Term, message: Tuple) {
+  #runCallHandler(from: FromImpl, request: Term, message: Tuple) {
     const { tracer, router } = this.table
     if (!tracesIncoming(tracer)) return this.#handlers.handleCall?.(request, from, this)
     const call = { kind: 'call', self: router.nodeAtom.name, node: from.pid.node, target: this.#label } as const
@@ -408,7 +408,7 @@ function describeMessage(message: Term): string {
   return `the message ${termText(message)}`
 }
 
-function sendReply(from: From, reply: Term | typeof noReply): void {
+function sendReply(from: FromImpl, reply: Term | typeof noReply): void {
   if (reply === noReply) return
   try {
     from.reply(reply)

@@ -29,7 +29,8 @@ import { sendCast, sendExit, sendMessage } from './send.ts'
 import { type ServiceHandler, ServiceProcess } from './service-process.ts'
 import type { ChildFailureLog } from './supervisor/failures.ts'
 import { resolveSupervisor, type SupervisorOptions } from './supervisor/options.ts'
-import { Supervisor } from './supervisor/supervisor.ts'
+import type { Supervisor } from './supervisor/supervisor.ts'
+import { SupervisorImpl } from './supervisor/supervisor.ts'
 import { type SupervisorInfo, SupervisorServer } from './supervisor/supervisor-server.ts'
 import { ExitListener, whenExited } from './watchers.ts'
 
@@ -205,7 +206,7 @@ export class ProcessSystem {
     const resolved = resolveSupervisor(options)
     const process = this.#createProcess(LocalServer, resolved.spawn)
     await withoutContext(() => process.begin(new SupervisorServer(process, resolved)))
-    return new Supervisor(process, this.#outside)
+    return new SupervisorImpl(process, this.#outside)
   }
 
   /**
@@ -215,7 +216,7 @@ export class ProcessSystem {
    */
   supervisor(of: string | Pid): Supervisor {
     const process = of instanceof Pid ? this.#table.find(of) : this.#table.names.find(checkName(of))
-    if (asSupervisor(process) !== undefined) return new Supervisor(process as LocalServer, this.#outside)
+    if (asSupervisor(process) !== undefined) return new SupervisorImpl(process as LocalServer, this.#outside)
     throw new TsunagiError('ERR_NOPROC', `${String(of)} is not a supervisor on this node`)
   }
 

@@ -2,7 +2,8 @@ import { TsunagiError } from '../../base/errors.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { type DecodeOptions, isTuple, type Term, type TermOptions, tuple } from '../term/term.ts'
 import { SHUTDOWN } from './exit-reason.ts'
-import { From } from './from.ts'
+import type { From } from './from.ts'
+import { FromImpl } from './from.ts'
 import { GEN_CALL, isFromTuple, SYSTEM } from './gen.ts'
 import { noReply } from './gen-server.ts'
 import { LocalProcess } from './local-process.ts'
@@ -78,7 +79,7 @@ export class ServiceProcess extends LocalProcess {
     const [label, from] = message
     if ((label !== GEN_CALL && label !== SYSTEM) || !isFromTuple(from)) return false
 
-    const caller = new From(this, from)
+    const caller = new FromImpl(this, from)
     const serve = label === GEN_CALL ? this.callHandler : undefined
     const reply = serve === undefined ? NOT_SUPPORTED : serve(message[2], caller, peer)
     try {

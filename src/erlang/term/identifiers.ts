@@ -4,7 +4,7 @@ import { type Printable, printed } from './printer.ts'
 import { brandClass } from './type-guards.ts'
 
 /** The common part of pids, ports and references: the node that created them. */
-abstract class Identifier implements Printable {
+export abstract class Identifier implements Printable {
   /** The node's name as an atom. */
   readonly nodeAtom: Atom
   /** Identifies the node's incarnation (u32): a restarted node gets a new one. */

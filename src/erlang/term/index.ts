@@ -3,9 +3,9 @@ export { decode, type ExternalDecodeOptions } from './decode.ts'
 export { type ExternalEncodeOptions, encode } from './encode.ts'
 export { equal, mapGet, mapHas } from './equal.ts'
 export { DecodeError, EncodeError, ParseError } from './errors.ts'
-export { Pid, Port, Reference } from './identifiers.ts'
+export { type Identifier, Pid, Port, Reference } from './identifiers.ts'
 export { type ParseOptions, parse } from './parser.ts'
-export type { PrintOptions } from './printer.ts'
+export type { PrintOptions, TermObject } from './printer.ts'
 export {
   Bitstring,
   charlist,

@@ -1,5 +1,5 @@
 import { internalsOf } from '../../node/internals.ts'
-import type { PubSub } from '../../pubsub/pubsub.ts'
+import type { PubSubImpl } from '../../pubsub/pubsub-impl.ts'
 import type { ServerReport, TopicRateReport } from '../schema/report.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
@@ -27,7 +27,7 @@ export class BusyMeter {
   readonly #node: ObservedNode
   readonly #servers = new Map<string, Server>()
   /** When each pub/sub's topic counters were last read. */
-  readonly #countedAt = new Map<PubSub, number>()
+  readonly #countedAt = new Map<PubSubImpl, number>()
   /** Stops measuring calls. Undefined while the meter is stopped. */
   #stop: (() => void) | undefined
   #readAt = 0
@@ -79,7 +79,7 @@ export class BusyMeter {
   topics(limit: number): TopicRateReport[] {
     if (this.#stop === undefined) return []
     const now = internalsOf(this.#node).clock.now()
-    const reports = this.#node.pubsubs().flatMap((pubsub) => {
+    const reports = (this.#node.pubsubs() as PubSubImpl[]).flatMap((pubsub) => {
       const seconds = (now - (this.#countedAt.get(pubsub) ?? now)) / 1000
       const counts = pubsub.countTopics(true)
       this.#countedAt.set(pubsub, now)

@@ -9,6 +9,7 @@ import { wallClock } from '../../base/timers.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
+import type { PubSubImpl } from '../../pubsub/pubsub-impl.ts'
 import type { Role } from '../../store/locks/candidates.ts'
 import type { Store } from '../../store/store.ts'
 import { REPORT_LIMITS, type VitalsReport } from '../schema/report.ts'
@@ -217,7 +218,7 @@ export class Vitals {
         if (messages === 0) continue
         const isOngoing = loss !== undefined && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
         const first = isOngoing ? loss : { messages: 0, firstAt: now }
-        const topic = pubsub.lastDroppedTopic(cause as DropCause) ?? null
+        const topic = (pubsub as PubSubImpl).lastDroppedTopic(cause as DropCause) ?? null
         const sum = {
           pubsub: name,
           cause,

@@ -2,7 +2,7 @@ import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { type Defined, integer, resolveOptions, withoutNulls } from '../../base/options.ts'
 import { until, type WaitOptions, withTimeout } from '../../base/wait.ts'
-import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
+import type { PgScope, PgScopeImpl } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceHandler, ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, type DecodeOptions, type Pid, type Term } from '../../erlang/term/index.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
@@ -134,7 +134,7 @@ export class EmbeddedPubSubEngine implements Engine {
 
     const first = new FirstBroadcasts(typesOf(this.#context.terms))
     this.#firstBroadcasts = first
-    const stop = scope.whenKnown((node) => first.known(node))
+    const stop = (scope as PgScopeImpl).whenKnown((node) => first.known(node))
     this.#peers.start()
     this.#nodesKnown = this.#awaitNodes().finally(stop)
   }

@@ -9,6 +9,7 @@ import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, tuple } from '../../erlang/term/index.ts'
 import { isList } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'
+import type { NodeInternals } from '../../node/node-internals.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { EngineContext, PubSubHost } from '../engine.ts'
 import { MAX_CLEARED_BYTES, type RetainedStamp } from '../retained.ts'
@@ -98,7 +99,7 @@ export class TsunagiExtension {
    */
   checkStamp({ node, time }: RetainedStamp): void {
     const { host, logger, name, retained } = this.#context
-    if (!retained?.isTooFarAhead?.(time) || this.#closing.signal.aborted) return
+    if (!retained?.isTooFarAhead(time) || this.#closing.signal.aborted) return
 
     const clock = healthCheckClock(internalsOf(host).clock)
     this.#ignored ??= { time, timer: every(CLOCK_CHECK_INTERVAL_MS, clock, () => this.#requestIgnored()) }
@@ -111,7 +112,7 @@ export class TsunagiExtension {
   }
 
   #requestIgnored(): void {
-    if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead?.(this.#ignored.time)) return
+    if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead(this.#ignored.time)) return
     this.#ignored.timer.cancel()
     this.#ignored = undefined
     // A value that was published by a slow clock looks older than the one it replaced, which must not come back.
@@ -227,7 +228,7 @@ interface SharedScope {
 }
 
 /** The shared scopes of each node by name. */
-const sharedScopes = new WeakMap<PubSubHost['serviceHost'], Map<string, SharedScope>>()
+const sharedScopes = new WeakMap<NodeInternals, Map<string, SharedScope>>()
 
 /**
  * Opens a pg scope that all pub/subs of a node share. The scope closes with the last pub/sub, unless it was already

@@ -15,7 +15,7 @@ import { checkKey, dropUndefined, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } 
 
 /** A process with entries. */
 interface Owner {
-  readonly handles: Set<PresenceHandle>
+  readonly handles: Set<PresenceHandleImpl>
   /** Monitors a process that the application passed as `pid`. */
   readonly watch?: MonitorHandle
   /** The process that was started for a single handle. */
@@ -29,10 +29,10 @@ export class Owners {
   readonly #process: ServiceProcess
   readonly #watches: MonitorCallbacks
   readonly #owners = new Map<string, Owner>()
-  readonly #ended: (handles: readonly PresenceHandle[]) => void
+  readonly #ended: (handles: readonly PresenceHandleImpl[]) => void
 
   /** @throws TsunagiError `ERR_CLOSED` */
-  constructor(internals: NodeInternals, ended: (handles: readonly PresenceHandle[]) => void) {
+  constructor(internals: NodeInternals, ended: (handles: readonly PresenceHandleImpl[]) => void) {
     this.#internals = internals
     this.#ended = ended
     this.#process = internals.serve(undefined, LOSSLESS, (message, peer) => {
@@ -47,7 +47,7 @@ export class Owners {
   }
 
   /** The handles of a process. */
-  of(pid: Pid): Iterable<PresenceHandle> {
+  of(pid: Pid): Iterable<PresenceHandleImpl> {
     return this.#owners.get(pid.key)?.handles ?? []
   }
 
@@ -58,7 +58,7 @@ export class Owners {
     return process.pid
   }
 
-  add(handle: PresenceHandle): void {
+  add(handle: PresenceHandleImpl): void {
     const { pid } = handle
     const owner = this.#owners.get(pid.key)
     if (owner !== undefined) {
@@ -74,7 +74,7 @@ export class Owners {
     this.#owners.set(pid.key, { handles, watch })
   }
 
-  delete(handle: PresenceHandle): void {
+  delete(handle: PresenceHandleImpl): void {
     const { pid } = handle
     const owner = this.#owners.get(pid.key)
     if (owner?.handles.delete(handle) !== true || owner.handles.size > 0) return
@@ -140,8 +140,8 @@ export class TermNormalizer {
 
 /** The methods of a presence that its handles use. */
 export interface HandleOwner {
-  update(handle: PresenceHandle, meta: Meta | ((meta: Meta) => Meta)): boolean
-  untrack(handle: PresenceHandle): void
+  update(handle: PresenceHandleImpl, meta: Meta | ((meta: Meta) => Meta)): boolean
+  untrack(handle: PresenceHandleImpl): void
   metaOf(entry: Entry): Meta
 }
 
@@ -149,16 +149,38 @@ export interface HandleOwner {
  * A local entry, returned by `presence.track`. The entry is removed by `untrack`, when its process exits, or when the
  * presence closes.
  */
-export class PresenceHandle<M extends object = Meta> implements AsyncDisposable {
+export interface PresenceHandle<M extends object = Meta> extends AsyncDisposable {
   readonly topic: string
   readonly key: Term
   /** The process that the entry belongs to. If `track` was called without `pid`, the handle has its own process. */
   readonly pid: Pid
-  /** @internal The current entry; undefined once the handle is closed. */
+  /** Whether the entry has been removed. */
+  readonly closed: boolean
+  /** A copy of the current metadata with `phx_ref`; undefined once the handle is closed. */
+  readonly meta: M | undefined
+  /** The current `phx_ref`, which changes with each update; undefined once the handle is closed. */
+  readonly ref: string | undefined
+
+  /**
+   * Replaces the metadata. `meta` can be a function, which may edit and return its copy of the current metadata.
+   * Returns false if the handle is closed (Phoenix.Tracker: `:nopresence`).
+   *
+   * @throws EncodeError, OptionError
+   */
+  update(meta: M | ((meta: M) => M)): boolean
+
+  /** Removes the entry. Idempotent. */
+  untrack(): void
+}
+
+export class PresenceHandleImpl<M extends object = Meta> implements PresenceHandle<M> {
+  readonly topic: string
+  readonly key: Term
+  readonly pid: Pid
+  /** The current entry; undefined once the handle is closed. */
   entry: Entry | undefined
   readonly #owner: HandleOwner
 
-  /** Use `presence.track`. */
   constructor(entry: Entry, key: Term, owner: HandleOwner) {
     this.topic = entry.topic as string
     this.key = key
@@ -167,33 +189,23 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
     this.#owner = owner
   }
 
-  /** Whether the entry has been removed. */
   get closed(): boolean {
     return this.entry === undefined
   }
 
-  /** A copy of the current metadata with `phx_ref`; undefined once the handle is closed. */
   get meta(): M | undefined {
     return this.entry === undefined ? undefined : (this.#owner.metaOf(this.entry) as M)
   }
 
-  /** The current `phx_ref`, which changes with each update; undefined once the handle is closed. */
   get ref(): string | undefined {
     const meta = this.entry?.meta as ReadonlyMap<Term, Term> | undefined
     return meta?.get(PHX_REF) as string | undefined
   }
 
-  /**
-   * Replaces the metadata. `meta` can be a function, which may edit and return its copy of the current metadata.
-   * Returns false if the handle is closed (Phoenix.Tracker: `:nopresence`).
-   *
-   * @throws EncodeError, OptionError
-   */
   update(meta: M | ((meta: M) => M)): boolean {
     return this.#owner.update(this.#untyped, meta as Meta)
   }
 
-  /** Removes the entry. Idempotent. */
   untrack(): void {
     this.#owner.untrack(this.#untyped)
   }
@@ -208,7 +220,7 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
   }
 
   /** `M` exists only for the application. The tracker handles all metadata as terms. */
-  get #untyped(): PresenceHandle {
-    return this as unknown as PresenceHandle
+  get #untyped(): PresenceHandleImpl {
+    return this as unknown as PresenceHandleImpl
   }
 }

@@ -3,6 +3,7 @@ import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { emit } from '../../base/events.ts'
 import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
 import { childLogger, type Logger } from '../../base/logger.ts'
+import type { BufferedIterator } from '../../base/queue.ts'
 import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { Diff, Entry } from './entry.ts'
@@ -32,7 +33,7 @@ export class PresenceReports {
   readonly #host: PresenceHost
   readonly #logger: Logger
   readonly #views: Views
-  readonly #watches = new Map<string, Set<PresenceWatch>>()
+  readonly #watches = new Map<string, Set<AsyncQueue<PresenceDiff>>>()
   readonly #refused = new Map<RefusalCause, number>()
   readonly #warned = new Set<string>()
   /**
@@ -67,7 +68,8 @@ export class PresenceReports {
       watches.delete(watch)
       if (watches.size === 0) this.#watches.delete(topic)
     }
-    const watch = new PresenceWatch(present, { ...options, onClose, limits: internalsOf(this.#host.node).limits })
+    const queue = new AsyncQueue<PresenceDiff>({ ...options, onClose, limits: internalsOf(this.#host.node).limits })
+    const watch = Object.assign(queue, { present })
     if (watch.closed) return watch
     watches.add(watch)
     this.#watches.set(topic, watches)
@@ -241,12 +243,7 @@ export interface PresenceEvents<M extends object = Meta> {
  * An async iterator over the changes of a topic, returned by `presence.watch`. It throws `ERR_LIMIT` if its
  * reader falls too far behind.
  */
-export class PresenceWatch<M extends object = Meta> extends AsyncQueue<PresenceDiff<M>> {
+export interface PresenceWatch<M extends object = Meta> extends BufferedIterator<PresenceDiff<M>> {
   /** The entries of the topic when the iterator was created. */
   readonly present: readonly Present<M>[]
-
-  constructor(present: readonly Present<M>[], options: QueueOptions) {
-    super(options)
-    this.present = present
-  }
 }

@@ -12,7 +12,7 @@ import { resolveTermOptions } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { checkTopic, firstDifference } from '../pubsub-options.ts'
 import { keyId, keyText } from './entry.ts'
-import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from './owners.ts'
+import { type HandleOwner, Owners, type PresenceHandle, PresenceHandleImpl, TermNormalizer } from './owners.ts'
 import {
   type CloseOptions,
   type PresenceNode,
@@ -43,8 +43,70 @@ import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './trac
  * handle.untrack()
  * ```
  */
-export class Presence<M extends object = Meta> extends EventEmitter<PresenceEvents<M>> implements AsyncDisposable {
+export interface Presence<M extends object = Meta> extends EventEmitter<PresenceEvents<M>>, AsyncDisposable {
   /** The name of the tracker on all nodes, as an atom: `Elixir.MyApp.Presence`. */
+  readonly name: string
+  readonly closed: boolean
+  /** The number of rejected messages from other nodes, by cause. */
+  readonly refused: Readonly<Partial<Record<RefusalCause, number>>>
+  /** The number of entries of all nodes, including hidden entries of nodes that are down. */
+  readonly size: number
+
+  /** The other nodes with a tracker of this name. A node that is down is listed until it is forgotten. */
+  nodes(): PresenceNode[]
+
+  /**
+   * Resolves when this node has received the initial entries of `nodes` other nodes.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
+   */
+  ready(options?: PresenceReadyOptions): Promise<void>
+
+  /**
+   * Adds an entry to a topic. It stays until its handle is untracked or its process terminates. Different processes can
+   * have the same key on a topic.
+   *
+   * @param key a string, a number or an atom; any term with `anyTerms`.
+   * @param meta a plain object or a Map of JSON values, dates and times; of any terms with `anyTerms`. It is copied. `phx_ref` and
+   *   `phx_ref_prev` in it are replaced.
+   * @throws OptionError, including when the process given as `pid` already has this key on the topic; EncodeError for
+   *   values that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
+   */
+  track(topic: string, key: Term, meta?: M, options?: TrackOptions): PresenceHandle<M>
+
+  /** Removes all entries of a process. Returns the number of entries removed. */
+  untrack(owner: Pid | HasPid): number
+
+  /**
+   * Returns copies of the metadata on a topic: one item for each process that has a key. As in browsers, the keys are
+   * strings, so `42` is listed as `'42'`. {@link Presence.present} has the original keys.
+   */
+  list(topic: string): Map<string, M[]>
+
+  /** Returns copies of a key's metadata: one item for each process that has the key. `42` and `'42'` are the same key. */
+  get(topic: string, key: Term): M[]
+
+  /** Returns the entries of a topic, with their processes and nodes. */
+  present(topic: string): Present<M>[]
+
+  /** Returns the topics that have entries. */
+  topics(): string[]
+
+  /**
+   * Returns an async iterator over the changes of a topic from now on. Its `present` has the current entries.
+   *
+   * @throws OptionError; TsunagiError `ERR_CLOSED`
+   */
+  watch(topic: string, options?: WatchOptions): PresenceWatch<M>
+
+  /**
+   * Closes all handles and iterators. Other nodes remove this node's entries after their `downPeriod`, or immediately
+   * with `permdownOnShutdown`. Called when the pub/sub closes. Idempotent.
+   */
+  close(options?: CloseOptions): void
+}
+
+export class PresenceImpl<M extends object = Meta> extends EventEmitter<PresenceEvents<M>> implements Presence<M> {
   readonly name: string
   readonly #host: PresenceHost
   readonly #options: ResolvedPresenceOptions
@@ -119,27 +181,24 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return this.#closed
   }
 
-  /** The number of rejected messages from other nodes, by cause. */
   get refused(): Readonly<Partial<Record<RefusalCause, number>>> {
     return this.#reports.refused
   }
 
-  /** The number of entries of all nodes, including hidden entries of nodes that are down. */
   get size(): number {
     return this.#shards.reduce((sum, { tracker }) => sum + tracker.state.size, 0)
   }
 
-  /** @internal The name of the first option that differs from the presence's. */
+  /** The name of the first option that differs from the presence's. */
   differingOption(options: ResolvedPresenceOptions): string | undefined {
     return firstDifference(this.#options, options)
   }
 
-  /** @internal Called when a node joins the pub/sub. */
+  /** Called when a node joins the pub/sub. */
   nodeUp(name: string): void {
     for (const { tracker } of this.#shards) tracker.nodeUp(name)
   }
 
-  /** The other nodes with a tracker of this name. A node that is down is listed until it is forgotten. */
   nodes(): PresenceNode[] {
     const nodes = new Map<string, PresenceNode>()
     for (const { tracker } of this.#shards) {
@@ -152,11 +211,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return [...nodes.values()]
   }
 
-  /**
-   * Resolves when this node has received the initial entries of `nodes` other nodes.
-   *
-   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
-   */
   async ready(options: PresenceReadyOptions = {}): Promise<void> {
     rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
     const wanted = options.nodes === undefined ? 1 : integer(0, Number.MAX_SAFE_INTEGER)(options.nodes, 'nodes')
@@ -174,16 +228,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     await withTimeout({ clock, ...options }, what, (signal) => until(enough, changes, signal))
   }
 
-  /**
-   * Adds an entry to a topic. It stays until its handle is untracked or its process terminates. Different processes can
-   * have the same key on a topic.
-   *
-   * @param key a string, a number or an atom; any term with `anyTerms`.
-   * @param meta a plain object or a Map of JSON values, dates and times; of any terms with `anyTerms`. It is copied. `phx_ref` and
-   *   `phx_ref_prev` in it are replaced.
-   * @throws OptionError, including when the process given as `pid` already has this key on the topic; EncodeError for
-   *   values that JSON or Erlang cannot represent; TsunagiError `ERR_CLOSED`, and `ERR_LIMIT` above `maxEntries`
-   */
   track(topic: string, key: Term, meta: M = {} as M, options: TrackOptions = {}): PresenceHandle<M> {
     this.#assertOpen()
     rejectUnknownOptions(options, ['pid'])
@@ -205,23 +249,18 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta as Meta, undefined) }
     return this.#reports.change(() => {
       const entry = tracker.track({ ...tracked, pid: given ?? this.#owners.create() })
-      const handle = new PresenceHandle(entry, key, this.#handles)
+      const handle = new PresenceHandleImpl(entry, key, this.#handles)
       this.#owners.add(handle)
       return handle as unknown as PresenceHandle<M>
     })
   }
 
-  /** Removes all entries of a process. Returns the number of entries removed. */
   untrack(owner: Pid | HasPid): number {
     const handles = [...this.#owners.of(toPid(owner))]
     this.#untrack(handles)
     return handles.length
   }
 
-  /**
-   * Returns copies of the metadata on a topic: one item for each process that has a key. As in browsers, the keys are
-   * strings, so `42` is listed as `'42'`. {@link Presence.present} has the original keys.
-   */
   list(topic: string): Map<string, M[]> {
     checkTopic(topic)
     const keys = new Map<string, M[]>()
@@ -231,14 +270,12 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return keys
   }
 
-  /** Returns copies of a key's metadata: one item for each process that has the key. `42` and `'42'` are the same key. */
   get(topic: string, key: Term): M[] {
     checkTopic(topic)
     const entries = this.#shardFor(topic).tracker.state.ofKey(topic, keyId(key))
     return Array.from(entries, (entry) => this.#views.meta(entry) as M)
   }
 
-  /** Returns the entries of a topic, with their processes and nodes. */
   present(topic: string): Present<M>[] {
     checkTopic(topic)
     return Array.from(
@@ -247,18 +284,12 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     )
   }
 
-  /** Returns the topics that have entries. */
   topics(): string[] {
     return this.#shards.flatMap(({ tracker: { state }, number }) =>
       [...state.topics()].filter((topic) => this.#shardFor(topic).number === number && !isEmpty(state.ofTopic(topic))),
     )
   }
 
-  /**
-   * Returns an async iterator over the changes of a topic from now on. Its `present` has the current entries.
-   *
-   * @throws OptionError; TsunagiError `ERR_CLOSED`
-   */
   watch(topic: string, options: WatchOptions = {}): PresenceWatch<M> {
     this.#assertOpen()
     checkTopic(topic)
@@ -267,10 +298,6 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return this.#reports.watch(topic, this.present(topic) as Present[], options) as unknown as PresenceWatch<M>
   }
 
-  /**
-   * Closes all handles and iterators. Other nodes remove this node's entries after their `downPeriod`, or immediately
-   * with `permdownOnShutdown`. Called when the pub/sub closes. Idempotent.
-   */
   close(options: CloseOptions = {}): void {
     rejectUnknownOptions(options, ['permdown'])
     const { permdown = this.#options.permdownOnShutdown } = options
@@ -291,7 +318,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return `Presence<${this.name}, ${this.#closed ? 'closed' : `${this.size} entries`}>`
   }
 
-  #update(handle: PresenceHandle, given: Meta | ((meta: Meta) => Meta)): boolean {
+  #update(handle: PresenceHandleImpl, given: Meta | ((meta: Meta) => Meta)): boolean {
     const { entry } = handle
     if (entry === undefined || this.#closed) return false
     const meta = typeof given === 'function' ? given(this.#views.meta(entry)) : given
@@ -304,7 +331,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     return true
   }
 
-  #untrack(handles: readonly PresenceHandle[]): void {
+  #untrack(handles: readonly PresenceHandleImpl[]): void {
     if (this.#closed) return
     this.#reports.change(() => {
       for (const handle of handles) {
@@ -317,7 +344,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     })
   }
 
-  #findHandle(pid: Pid, topic: string, id: unknown): PresenceHandle | undefined {
+  #findHandle(pid: Pid, topic: string, id: unknown): PresenceHandleImpl | undefined {
     for (const handle of this.#owners.of(pid)) if (handle.topic === topic && handle.entry?.keyId === id) return handle
     return undefined
   }
@@ -345,7 +372,7 @@ function isEmpty(entries: Iterable<unknown>): boolean {
 /** The open presences of a pub/sub by name. */
 export class Presences {
   readonly #host: PresenceHost
-  readonly #open = new Map<string, Presence>()
+  readonly #open = new Map<string, PresenceImpl>()
 
   constructor(host: PresenceHost) {
     this.#host = host
@@ -378,7 +405,7 @@ export class Presences {
     if (!capabilities.presence) {
       throw new TsunagiError('ERR_UNSUPPORTED', `the engine of the pub/sub ${name} does not support presence`)
     }
-    const presence = withoutContext(() => new Presence(options, this.#host, () => this.#open.delete(options.name)))
+    const presence = withoutContext(() => new PresenceImpl(options, this.#host, () => this.#open.delete(options.name)))
     this.#open.set(options.name, presence)
     return presence
   }

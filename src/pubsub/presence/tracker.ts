@@ -361,7 +361,7 @@ export interface PresenceHost {
     localBroadcast(topic: string, message: Term, options: BroadcastOptions): void
     directBroadcast(node: string, topic: string, message: Term, options: BroadcastOptions): boolean
   }
-  readonly node: Pick<LocalNode, 'name' | 'serviceHost'>
+  readonly node: Pick<LocalNode, 'name'>
   /** The pub/sub's term options. */
   readonly terms: DecodeOptions & EncodeOptions
   /** Whether a topic or a matching pattern has a subscription on this node. */

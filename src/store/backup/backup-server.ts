@@ -5,12 +5,13 @@
 //   on failure:                                     {error, {Code, Message}}
 //
 // `Step` is a method's name as a binary. JSON keeps the messages independent of each node's term options.
+
 import { type ErrorCode, errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Process } from '../../erlang/process/process.ts'
 import { atom, isAtom, isTuple, Pid, print, type Term, tuple } from '../../erlang/term/index.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import type { Functions } from '../functions/functions.ts'
+import type { FunctionsImpl } from '../functions/functions.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { backupError } from './backup-entry.ts'
 import { type BackupSteps, localSteps } from './backup-steps.ts'
@@ -23,7 +24,12 @@ const TERMS = { binaries: 'string', atoms: 'atoms', values: 'terms' } as const
 const READ_ONLY_STEPS: readonly unknown[] = ['startExport', 'readPage']
 
 /** Starts a worker that ends when `caller` exits or the store closes. */
-export async function serveBackup(core: StoreCore, functions: Functions, node: LocalNode, caller: Pid): Promise<Pid> {
+export async function serveBackup(
+  core: StoreCore,
+  functions: FunctionsImpl,
+  node: LocalNode,
+  caller: Pid,
+): Promise<Pid> {
   const { access, engineOptions, name } = core.options
   let steps: BackupSteps
   let removeCloser: () => void

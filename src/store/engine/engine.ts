@@ -475,7 +475,7 @@ export interface EngineFactory {
   readonly keepNone?: boolean
   /** @internal Where a server engine keeps its data, without credentials. Peers compare it before a store is open. */
   readonly location?: string
-  /** @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */
+  /** @internal @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */
   open(context: EngineContext): StoreEngine
   /** Whether another factory creates an equivalent engine. By default, factories are compared by identity. */
   same?(other: EngineFactory): boolean

@@ -63,7 +63,68 @@ const DEFINITION_TIMEOUT_MS = 10_000
  * Without the `functions` option, the feature is disabled: the node does not compile other nodes' definitions, and all
  * methods reject with `ERR_FUNCTION_REFUSED`.
  */
-export class Functions {
+export interface Functions {
+  /** The number of keys that functions have in the engine. */
+  readonly size: number
+
+  /**
+   * Defines or replaces a function on every node that accepts functions from this one. Prefer the shorter
+   * `store.define`, which does the same.
+   *
+   * @throws FunctionError `ERR_FUNCTION_SOURCE` with every problem in the source; `ERR_FUNCTION_REFUSED` if the loader
+   *   does not accept the function or has a newer version
+   */
+  define(name: string, given: Distributable | string | VersionedSource, options?: DefineOptions): Promise<FunctionInfo>
+
+  /**
+   * Runs the function that `make` returns on this node. If the name is not defined yet, that function is defined on all
+   * nodes first. An existing definition is never replaced, and never runs instead of the caller's function. `make`
+   * runs on every call. `timeout` applies to the definition, and then to the run. Prefer the shorter `store.call`,
+   * which does the same.
+   *
+   * @throws the same errors as {@link define} and {@link run}
+   */
+  call<A extends unknown[], R>(
+    name: string,
+    args: A,
+    make: () => Distributable<A, R> | string | Promise<Distributable<A, R> | string>,
+    options?: RunOptions,
+  ): Promise<Awaited<R>>
+
+  /**
+   * Runs a function on this node. Prefer the shorter `store.run`, which does the same.
+   *
+   * Without a worker thread, the arguments and the result are passed by reference, and an `async` function keeps
+   * running after a timeout or an abort. In a worker thread, they are copied as terms, and a timeout or an abort
+   * terminates the thread.
+   *
+   * @throws any error from the function; FunctionError `ERR_FUNCTION_MISSING`, `ERR_FUNCTION_REFUSED`,
+   *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used and an argument or the result cannot
+   *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
+   */
+  run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown>
+
+  /**
+   * Returns the current version of a function for direct, synchronous calls, for example in a hot loop. Returns
+   * undefined if the function is missing or runs in a worker thread.
+   */
+  local(name: string): CompiledFunction | undefined
+
+  /**
+   * Removes a function on all nodes. Running calls continue. Returns whether it existed.
+   *
+   * @throws FunctionError `ERR_FUNCTION_REFUSED` if the loader does not list this node in `functions.from`
+   */
+  remove(name: string, options?: DefineOptions): Promise<boolean>
+
+  /** Whether a function of this name is defined. */
+  has(name: string): boolean
+
+  /** All functions, with their state on this node. */
+  list(): FunctionInfo[]
+}
+
+export class FunctionsImpl implements Functions {
   readonly #context: FunctionContext
   /** The nodes from which functions are accepted, or undefined if functions are disabled. */
   readonly #from: ReadonlySet<string> | undefined
@@ -80,7 +141,6 @@ export class Functions {
   /** The checked functions of `call`, by name and then by source. */
   readonly #made = new Map<string, Map<string, FunctionDefinition>>()
 
-  /** Use `store.functions`. */
   constructor(options: FunctionOptions | undefined, context: FunctionContext) {
     const resolved = resolveFunctionOptions(options ?? { from: [] })
     this.#context = context
@@ -88,13 +148,6 @@ export class Functions {
     this.#library = new FunctionLibrary(resolved, context)
   }
 
-  /**
-   * Defines or replaces a function on every node that accepts functions from this one. Prefer the shorter
-   * `store.define`, which does the same.
-   *
-   * @throws FunctionError `ERR_FUNCTION_SOURCE` with every problem in the source; `ERR_FUNCTION_REFUSED` if the loader
-   *   does not accept the function or has a newer version
-   */
   async define(
     name: string,
     given: Distributable | string | VersionedSource,
@@ -112,14 +165,6 @@ export class Functions {
     return info
   }
 
-  /**
-   * Runs the function that `make` returns on this node. If the name is not defined yet, that function is defined on all
-   * nodes first. An existing definition is never replaced, and never runs instead of the caller's function. `make`
-   * runs on every call. `timeout` applies to the definition, and then to the run. Prefer the shorter `store.call`,
-   * which does the same.
-   *
-   * @throws the same errors as {@link define} and {@link run}
-   */
   async call<A extends unknown[], R>(
     name: string,
     args: A,
@@ -152,17 +197,6 @@ export class Functions {
     return definition
   }
 
-  /**
-   * Runs a function on this node. Prefer the shorter `store.run`, which does the same.
-   *
-   * Without a worker thread, the arguments and the result are passed by reference, and an `async` function keeps
-   * running after a timeout or an abort. In a worker thread, they are copied as terms, and a timeout or an abort
-   * terminates the thread.
-   *
-   * @throws any error from the function; FunctionError `ERR_FUNCTION_MISSING`, `ERR_FUNCTION_REFUSED`,
-   *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used and an argument or the result cannot
-   *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
-   */
   async run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     checkRunOptions(options)
     this.#rejectIfSplit()
@@ -170,41 +204,30 @@ export class Functions {
     return this.#mayBeInTransit(name) ? this.#catchUp(options).then(run) : run()
   }
 
-  /**
-   * Returns the current version of a function for direct, synchronous calls, for example in a hot loop. Returns
-   * undefined if the function is missing or runs in a worker thread.
-   */
   local(name: string): CompiledFunction | undefined {
     this.#rejectIfSplit()
     this.#loadDirectory()
     return this.#library.local(name)
   }
 
-  /**
-   * Removes a function on all nodes. Running calls continue. Returns whether it existed.
-   *
-   * @throws FunctionError `ERR_FUNCTION_REFUSED` if the loader does not list this node in `functions.from`
-   */
   async remove(name: string, options: DefineOptions = {}): Promise<boolean> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
     this.#assertEnabled(name)
     return (await this.#submit({ kind: 'delete', key: functionKey(name) }, options)).changed[0] === true
   }
 
-  /** Whether a function of this name is defined. */
   has(name: string): boolean {
     this.#loadDirectory()
     return this.#library.definition(name) !== undefined
   }
 
-  /** All functions, with their state on this node. */
   list(): FunctionInfo[] {
     this.#loadDirectory()
     return this.#library.list()
   }
 
   /**
-   * @internal Validates a function definition on the loader before the write is sequenced.
+   * Validates a function definition on the loader before the write is sequenced.
    *
    * @param peer the node that sent the definition over its connection, or this node
    * @throws FunctionError `ERR_FUNCTION_REFUSED`, `ERR_FUNCTION_SOURCE`
@@ -222,7 +245,7 @@ export class Functions {
   }
 
   /**
-   * @internal Called on the loader before it orders the removal of a function.
+   * Called on the loader before it orders the removal of a function.
    *
    * @throws FunctionError `ERR_FUNCTION_REFUSED`
    */
@@ -231,13 +254,13 @@ export class Functions {
     if (refusal !== undefined) throw refusal
   }
 
-  /** @internal Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
+  /** Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
   trusts(peer: string): boolean {
     return this.#from !== undefined && (peer === this.#context.self || this.#from.has(peer))
   }
 
   /**
-   * @internal Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
+   * Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
    * be trusted, because `peer` could claim any submitter. Never throws.
    */
   install(definition: FunctionDefinition, peer: string): void {
@@ -245,7 +268,7 @@ export class Functions {
     this.#library.install(definition, this.#refusal(definition, peer), this.#from === undefined ? 'debug' : 'warn')
   }
 
-  /** @internal Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
+  /** Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
   uninstall(name: string, peer: string): void {
     if (this.trusts(peer) && this.#library.uninstall(name)) this.#made.delete(name)
   }
@@ -255,13 +278,12 @@ export class Functions {
     return this.#library.close()
   }
 
-  /** The number of keys that functions have in the engine. */
   get size(): number {
     return this.#keys.size
   }
 
   /**
-   * @internal Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
+   * Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
    * submitters must still be trusted.
    */
   attach(engine: StoreEngine): void {
@@ -301,7 +323,7 @@ export class Functions {
     })
   }
 
-  /** @internal Handles an engine change. Returns whether the key belongs to a function. */
+  /** Handles an engine change. Returns whether the key belongs to a function. */
   changed({ key, entry, source }: Pick<Change, 'key' | 'entry' | 'source'>): boolean {
     if (!key.startsWith(FUNCTION_PREFIX)) return false
     if (entry === undefined) this.#keys.delete(key)
@@ -321,7 +343,7 @@ export class Functions {
     return true
   }
 
-  /** @internal See `EngineContext.admit`. */
+  /** See `EngineContext.admit`. */
   async admitWrite(write: Put | Delete, peer: string): Promise<void> {
     const name = functionName(write.key)
     if (write.kind === 'delete') return this.admitRemoval(name, peer)

@@ -17,8 +17,27 @@ export interface LeaderEvents {
   change: [node: string | undefined]
 }
 
-/** Listener methods that also accept a generic event name, unlike the inherited ones. */
-export interface Leader {
+/** This node's view of a leader election. Returned by `store.leader`. */
+export interface Leader extends EventEmitter<LeaderEvents>, AsyncDisposable {
+  readonly name: string
+  /** The leader's node name, or undefined if there is no leader. */
+  readonly node: string | undefined
+  /**
+   * Whether this node is the leader. It checks the lease, so it is also right just after a pause. Prefer it to comparing
+   * names, which processes on a server engine can share.
+   */
+  readonly isSelf: boolean
+  /**
+   * The fencing token of this node's latest term, or undefined if it has never led. Read it when a piece of work starts,
+   * and pass it to that work's writes, so that they fail once the term has ended.
+   */
+  readonly fence: number | undefined
+
+  /**
+   * Leaves the election and stops observing it. If this node is the leader, another candidate takes over. Idempotent.
+   */
+  close(): Promise<void>
+
   // biome-ignore-start lint/style/useUnifiedTypeSignatures: recent @types/node accepts these only if they are overloaded.
   /** Adds a listener. If the listener throws, the error becomes an uncaught exception. */
   on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
@@ -32,12 +51,10 @@ export interface Leader {
   off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
   /** @hidden */
   off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  // biome-ignore-end lint/style/useUnifiedTypeSignatures: see above.
 }
-// biome-ignore-end lint/style/useUnifiedTypeSignatures: see above.
 
-/** This node's view of a leader election. Returned by `store.leader`. */
-// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the interface only retypes inherited methods.
-export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposable {
+export class LeaderImpl extends EventEmitter<LeaderEvents> implements Leader {
   readonly name: string
   readonly #self: string
   readonly #roles: Roles
@@ -46,7 +63,6 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
   #last: Holder | undefined
   #ownFence: number | undefined
 
-  /** Use `store.leader`. */
   constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
     super()
     warnAboutUnknownEvents<LeaderEvents>(this, 'a leader election', { change: 1 })
@@ -61,32 +77,20 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
     this.#candidacy = new Candidacy(roles, core.clock, ['leader', name], lead, () => {})
   }
 
-  /** The leader's node name, or undefined if there is no leader. */
   get node(): string | undefined {
     this.#roles.checkLeases()
     return this.#holder?.node
   }
 
-  /**
-   * Whether this node is the leader. It checks the lease, so it is also right just after a pause. Prefer it to comparing
-   * names, which processes on a server engine can share.
-   */
   get isSelf(): boolean {
     this.#roles.checkLeases()
     return this.#leads
   }
 
-  /**
-   * The fencing token of this node's latest term, or undefined if it has never led. Read it when a piece of work starts,
-   * and pass it to that work's writes, so that they fail once the term has ended.
-   */
   get fence(): number | undefined {
     return this.isSelf ? this.#holder?.fence : this.#ownFence
   }
 
-  /**
-   * Leaves the election and stops observing it. If this node is the leader, another candidate takes over. Idempotent.
-   */
   async close(): Promise<void> {
     await this.#candidacy?.close()
     this.#stopListening()

@@ -16,7 +16,22 @@ export type Stop = (() => unknown) | Disposable | AsyncDisposable
 export type StartSingleton = (handle: LockHandle) => Promise<unknown> | Stop | void
 
 /** A task that runs on one node in the cluster at a time. Returned by `store.singleton`. */
-export class Singleton implements AsyncDisposable {
+export interface Singleton extends AsyncDisposable {
+  readonly name: string
+  /**
+   * Whether this node runs the instance, and still has the right to. It checks the lease, so it is also right just after a
+   * pause.
+   */
+  readonly isRunning: boolean
+
+  /**
+   * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
+   * again. Resolves when the instance has stopped, and the locks that it has requested have ended. Idempotent.
+   */
+  close(): Promise<void>
+}
+
+export class SingletonImpl implements Singleton {
   readonly name: string
   readonly #start: StartSingleton
   readonly #failed: (error: unknown) => void
@@ -36,18 +51,10 @@ export class Singleton implements AsyncDisposable {
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
 
-  /**
-   * Whether this node runs the instance, and still has the right to. It checks the lease, so it is also right just after a
-   * pause.
-   */
   get isRunning(): boolean {
     return this.#request?.isLost === false
   }
 
-  /**
-   * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
-   * again. Resolves when the instance has stopped, and the locks that it has requested have ended. Idempotent.
-   */
   async close(): Promise<void> {
     const released = this.#candidacy.close()
     // The instance's own code may be inside one of the locks that the release waits for.

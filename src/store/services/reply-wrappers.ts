@@ -40,6 +40,6 @@ export class Noted {
  * Wraps a large reply of `handleCall`, so that only the `token` is stored. If the call is retried, the instance's
  * `recall` method rebuilds the reply from the token and the state.
  */
-export function withReplayToken(reply: unknown, token: unknown): Noted {
+export function withReplayToken(reply: unknown, token: unknown): object {
   return new Noted(reply, token)
 }

@@ -25,7 +25,25 @@ export const SERVICE_SCOPE = 'tsunagi_service'
 const CALL_TIMEOUT_MS = 10_000
 
 /** A client that calls a service's instance on whichever node it runs. Returned by `node.service`. */
-export class ServiceClient {
+export interface ServiceClient {
+  readonly name: string
+  /** The node on which the instance runs; undefined if none is known. */
+  readonly node: string | undefined
+
+  /**
+   * Calls the service and resolves with its reply. If no instance is running, the call waits for one. If the instance
+   * stops before replying, the call is resent to its successor, and changes that were already committed are not
+   * repeated.
+   *
+   * @throws TsunagiError `ERR_SERVICE` with the message of the handler's error, `ERR_TIMEOUT` after `timeout` ms
+   *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message or
+   *   too many calls are pending, `ERR_LINK_FULL`, `ERR_CLOSED`, `ERR_UNSUPPORTED` if a handler of this service waits for the call; the signal's
+   *   reason; EncodeError
+   */
+  call<Reply extends Sendable = Term>(request: Sendable, options?: WaitOptions): Promise<Reply>
+}
+
+export class ServiceClientImpl implements ServiceClient {
   readonly name: string
   readonly #host: LocalNode
   readonly #scope: PgScope
@@ -40,7 +58,6 @@ export class ServiceClient {
   /** The most recently started instance that this node knows of. */
   #instance: Pid | undefined
 
-  /** Use `node.service`. */
   constructor(host: LocalNode, name: string) {
     this.name = name
     this.#host = host
@@ -85,21 +102,10 @@ export class ServiceClient {
     })
   }
 
-  /** The node on which the instance runs; undefined if none is known. */
   get node(): string | undefined {
     return this.#instance?.node
   }
 
-  /**
-   * Calls the service and resolves with its reply. If no instance is running, the call waits for one. If the instance
-   * stops before replying, the call is resent to its successor, and changes that were already committed are not
-   * repeated.
-   *
-   * @throws TsunagiError `ERR_SERVICE` with the message of the handler's error, `ERR_TIMEOUT` after `timeout` ms
-   *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message or
-   *   too many calls are pending, `ERR_LINK_FULL`, `ERR_CLOSED`, `ERR_UNSUPPORTED` if a handler of this service waits for the call; the signal's
-   *   reason; EncodeError
-   */
   call<Reply extends Sendable = Term>(request: Sendable, options: WaitOptions = {}): Promise<Reply> {
     try {
       // The promise is derived, so that a rejection that nobody handles is still reported.
@@ -132,7 +138,7 @@ export class ServiceClient {
       const unused = internalsOf(this.#host).groups.explainUnused('service', this.name)
       const why =
         this.#instance === undefined
-          ? `no reachable node runs it${this.describeHolder?.() ?? unused}`
+          ? `no reachable node runs it${this.describeHolder() ?? unused}`
           : `it runs on ${this.node}`
       return new TsunagiError(
         'ERR_TIMEOUT',
@@ -157,10 +163,10 @@ export class ServiceClient {
   }
 
   /**
-   * @internal Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell.
+   * Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell.
    * Optional, so that applications' fakes do not need it.
    */
-  describeHolder?(): string | undefined {
+  describeHolder(): string | undefined {
     const host = this.#host
     const { role, roles } = this.#view
     const holder = roles?.holder('singleton', role)?.node
@@ -199,8 +205,7 @@ export class ServiceClient {
 }
 
 /** A {@link ServiceClient} with checked requests and replies. Returned by `node.service<Request, Reply>`. */
-export interface TypedServiceClient<Request extends Sendable, Reply>
-  extends Omit<ServiceClient, 'call' | 'describeHolder'> {
+export interface TypedServiceClient<Request extends Sendable, Reply> extends Omit<ServiceClient, 'call'> {
   /** See {@link ServiceClient.call}. The types are not checked at run time. */
   call(request: Request, options?: WaitOptions): Promise<Reply>
 }
@@ -248,5 +253,5 @@ const clients = new WeakMap<LocalNode, Map<string, ServiceClient>>()
 export function serviceClient(host: LocalNode, name: string): ServiceClient {
   if (typeof name !== 'string' || name === '') throw new OptionError('name', name, 'the name of a service')
   const known = getOrAdd(clients, host, () => new Map<string, ServiceClient>())
-  return getOrAdd(known, name, () => new ServiceClient(host, name))
+  return getOrAdd(known, name, () => new ServiceClientImpl(host, name))
 }

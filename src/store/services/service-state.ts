@@ -30,7 +30,36 @@ interface StateLimits {
  * timer or a shared queue, reads copies and has to `set` what it edits, or the calls that are running fail. `set` stores
  * a copy of any other object, so a handler fails if it edits that object without setting it again.
  */
-export class ServiceState {
+export interface ServiceState {
+  /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
+  get<T extends Sendable = Term>(key: Key): T | undefined
+
+  /** Whether the key has a value. */
+  has(key: Key): boolean
+
+  /**
+   * Sets a key to a copy of a value.
+   *
+   * @param key at most 4,086 bytes, minus the length of the service's name
+   * @param value the new value, or undefined to delete the key
+   * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
+   *   changes of one call exceed 63 MiB, or if the store is full and the value is new or larger. The state is then unchanged
+   */
+  set(key: Key, value: Sendable): this
+
+  /** Deletes a key and returns whether it had a value. */
+  delete(key: Key): boolean
+
+  /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
+  entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined>
+
+  /** Iterates over all keys. */
+  keys(): Generator<string, void, undefined>
+
+  [Symbol.iterator](): Generator<[key: string, value: Term], void, undefined>
+}
+
+export class ServiceStateImpl implements ServiceState {
   readonly #draft: Draft
   readonly #terms: TermOptions
   readonly #changed: () => void
@@ -53,11 +82,10 @@ export class ServiceState {
       throw new TypeError("a service's state has no size: count the keys with [...state.keys()].length")
     }
     const base = Object.defineProperty({}, 'size', { get: size })
-    Object.setPrototypeOf(ServiceState.prototype, new Proxy(base, { set }))
+    Object.setPrototypeOf(ServiceStateImpl.prototype, new Proxy(base, { set }))
   }
 
-  /** Use `store.service`. */
-  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits, shared?: ServiceState) {
+  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits, shared?: ServiceStateImpl) {
     this.#draft = draft
     this.#terms = terms
     this.#changed = changed
@@ -66,15 +94,13 @@ export class ServiceState {
     this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(limits?.prefix ?? '')
   }
 
-  /** @internal Returns a view whose reads and changes belong to one call. */
-  viewFor(call: Transaction): ServiceState {
-    const view = new ServiceState(this.#draft, this.#terms, this.#changed, this.#limits, this)
+  /** Returns a view whose reads and changes belong to one call. */
+  viewFor(call: Transaction): ServiceStateImpl {
+    const view = new ServiceStateImpl(this.#draft, this.#terms, this.#changed, this.#limits, this)
     view.#call = call
     return view
   }
 
-  /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
-  get<T extends Sendable = Term>(key: Key): T | undefined
   get<T extends Sendable = Term>(key: Key, ...rest: unknown[]): T | undefined {
     rejectSecondArgument(rest, 'state.get()', 'For a default value, write state.get(key) ?? fallback')
     const text = keyText('', key)
@@ -82,22 +108,11 @@ export class ServiceState {
     return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
   }
 
-  /** Whether the key has a value. */
-  has(key: Key): boolean
   has(key: Key, ...rest: unknown[]): boolean {
     rejectSecondArgument(rest, 'state.has()', 'Call it once for each key')
     return this.#draft.has(keyText('', key))
   }
 
-  /**
-   * Sets a key to a copy of a value.
-   *
-   * @param key at most 4,086 bytes, minus the length of the service's name
-   * @param value the new value, or undefined to delete the key
-   * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
-   *   changes of one call exceed 63 MiB, or if the store is full and the value is new or larger. The state is then unchanged
-   */
-  set(key: Key, value: Sendable): this
   set(key: Key, value: Sendable, ignored?: unknown): this {
     rejectArgument(ignored, 'state.set()', "A service's state cannot expire, and its writes take no options")
 
@@ -152,8 +167,6 @@ export class ServiceState {
     return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.#draft.read(key)))
   }
 
-  /** Deletes a key and returns whether it had a value. */
-  delete(key: Key): boolean
   delete(key: Key, ...rest: unknown[]): boolean {
     rejectSecondArgument(rest, 'state.delete()', 'Call it once for each key')
     const existed = this.has(key)
@@ -161,8 +174,6 @@ export class ServiceState {
     return existed
   }
 
-  /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
-  entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined>
   *entries<T extends Sendable = Term>(ignored?: unknown): Generator<[key: string, value: T], void, undefined> {
     rejectArgument(ignored, 'state.entries()', FILTER_ADVICE)
     for (const [key, listed] of this.#entries()) {
@@ -171,8 +182,6 @@ export class ServiceState {
     }
   }
 
-  /** Iterates over all keys. */
-  keys(): Generator<string, void, undefined>
   *keys(ignored?: unknown): Generator<string, void, undefined> {
     rejectArgument(ignored, 'state.keys()', FILTER_ADVICE)
     for (const [key] of this.#entries()) yield key

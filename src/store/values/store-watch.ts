@@ -51,10 +51,21 @@ export interface WatchScope {
  * gets only the latest change to each key, so it always converges on the current values and at most one change per key
  * is buffered. Exiting the loop closes the watch.
  */
-export class StoreWatch<T extends Sendable = Term>
-  implements AsyncIterableIterator<WatchEvent<T>, undefined>, AsyncDisposable
-{
-  /** @internal Gives an event its value. */
+export interface StoreWatch<T extends Sendable = Term>
+  extends AsyncIterableIterator<WatchEvent<T>, undefined>,
+    AsyncDisposable {
+  readonly closed: boolean
+
+  return(): Promise<IteratorResult<WatchEvent<T>, undefined>>
+
+  /** Closes the watch. Buffered changes can still be read. Idempotent. */
+  close(): void
+
+  [Symbol.asyncIterator](): this
+}
+
+export class StoreWatchImpl<T extends Sendable = Term> implements StoreWatch<T> {
+  /** Gives an event its value. */
   readValue = (entry: Entry): Term => entry.value
   readonly #core: StoreCore
   readonly #scope: WatchScope
@@ -75,7 +86,6 @@ export class StoreWatch<T extends Sendable = Term>
   #closed = false
   #error: unknown
 
-  /** Use `store.watch`. */
   constructor(core: StoreCore, scope: WatchScope) {
     this.#core = core
     this.#scope = scope
@@ -136,7 +146,6 @@ export class StoreWatch<T extends Sendable = Term>
     return Promise.resolve({ value: undefined, done: true })
   }
 
-  /** Closes the watch. Buffered changes can still be read. Idempotent. */
   close(): void {
     if (this.#closed) return
     this.#closed = true

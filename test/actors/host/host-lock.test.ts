@@ -1,6 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { Actor } from '../../../src/index.ts'
-import { type Store, storeInternals } from '../../../src/store/store.ts'
+import type { Store } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Log, range } from '../hosts.ts'
 import { startObservedHost } from '../observed-host.ts'

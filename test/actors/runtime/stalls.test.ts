@@ -1,6 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { Actor } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { collectLogs, Log, startHosts } from '../hosts.ts'
 
@@ -21,7 +22,7 @@ it('a method that outlasts a stall of its host runs once, and is not aborted', a
 
   const paid = caller.actor<Order>('Order', '1').pay(new AbortController().signal)
   const host = (await started.promise) === a.name ? a : b
-  const send = vi.spyOn(caller.serviceHost.calls.transport, 'send')
+  const send = vi.spyOn(internalsOf(caller).calls.transport, 'send')
   cluster.pause(host)
   await vi.waitFor(() => expect(send).toHaveBeenCalled(), { timeout: 20_000 })
   cluster.resume(host)

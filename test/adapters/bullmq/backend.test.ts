@@ -1,6 +1,6 @@
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { TsunagiBackend } from '../../../src/adapters/bullmq/backend.ts'
+import { TsunagiBackendImpl } from '../../../src/adapters/bullmq/backend.ts'
 import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
@@ -434,7 +434,7 @@ const members: Record<string, (scene: Scene) => Promise<unknown>> = {
 
 describe('the BullMQ backend', () => {
   it('has a case for each member of the contract', () => {
-    const own = Object.getOwnPropertyNames(TsunagiBackend.prototype).filter((name) => name !== 'constructor')
+    const own = Object.getOwnPropertyNames(TsunagiBackendImpl.prototype).filter((name) => name !== 'constructor')
     expect(Object.keys(members).sort()).toEqual(own.sort())
   })
 

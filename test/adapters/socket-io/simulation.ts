@@ -1,8 +1,10 @@
 // Real Socket.IO servers without sockets. The test decides when each message between them arrives.
+
 import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { Server, type ServerOptions, type Socket } from 'socket.io'
 import { createAdapter } from '../../../src/adapters/socket.io.ts'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { LogBook } from '../../erlang/process/network.ts'
 
 type OnMessage = (message: unknown, delivery: { node: string }) => void
@@ -22,7 +24,7 @@ export class SimulatedServer extends EventEmitter {
     this.name = name
     this.#network = network
     const node = {
-      serviceHost: { shutdown: { during: () => () => {} } },
+      [NODE_INTERNALS]: { shutdown: { during: () => () => {} } },
       logger: this.log,
       discovered: async () => {},
       pubsub: () => this,

@@ -3,6 +3,7 @@ import { PassThrough } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { guardCall, type Interceptor, outsideCall, silentLogger, type TsunagiNode } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { clusterOf } from '../support.ts'
 
 const WAIT = { timeout: 20_000 }
@@ -18,7 +19,7 @@ async function readFirst(caller: TsunagiNode, options: object = {}): Promise<voi
   for await (const _ of caller.proxy<{ answer(): AsyncIterable<string> }>('chat', options).answer()) break
 }
 
-const isClosed = (provider: TsunagiNode): boolean => provider.serviceHost.calls.running.length === 0
+const isClosed = (provider: TsunagiNode): boolean => internalsOf(provider).calls.running.length === 0
 
 async function* words(): AsyncGenerator<string> {
   for (;;) yield 'word'

@@ -1,6 +1,8 @@
 /** @module-tag isolated */
+
 import { expect, it } from 'vitest'
 import { currentCall, type Interceptor, outsideCall, StorageActor, withOptions } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { FakeClock } from '../../../src/testing/index.ts'
 import { startHosts } from '../../actors/hosts.ts'
 import { clusterOf } from '../support.ts'
@@ -69,5 +71,5 @@ it("counts a call that times out in its proxy's interceptor", async () => {
   await expect(node.proxy<{ get(): void }>('users', { timeout: 1000, intercept }).get()).rejects.toMatchObject({
     code: 'ERR_TIMEOUT',
   })
-  expect(node.serviceHost.calls.core.processes.responseTimes.report()).toMatchObject([{ timeout: 1 }])
+  expect(internalsOf(node).calls.core.processes.responseTimes.report()).toMatchObject([{ timeout: 1 }])
 })

@@ -1,6 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { ASK_TIME } from '../../../src/calls/protocol/wire.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Log } from '../../actors/hosts.ts'
 import { clusterOf, roundTrip } from '../support.ts'
@@ -14,7 +15,7 @@ it('asks the caller of an actor for its time only if the call arrives late', asy
   await roundTrip(host)
   const log = caller.actor<Log>('Log', 'a')
   await log.add(1)
-  using notify = vi.spyOn(host.serviceHost.calls.transport, 'notify')
+  using notify = vi.spyOn(internalsOf(host).calls.transport, 'notify')
   const hasAsked = (): boolean => notify.mock.calls.some(([, [kind]]) => kind === ASK_TIME)
 
   expect(await log.items()).toEqual([1])

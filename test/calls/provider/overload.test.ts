@@ -5,6 +5,7 @@ import { deferred } from '../../../src/base/wait.ts'
 import { CallerState } from '../../../src/calls/provider/caller-state.ts'
 import { IncomingCall } from '../../../src/calls/provider/incoming.ts'
 import { Actor, type ConcurrencyOptions, currentCall, RpcError, silentLogger, withOptions } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { EVENTUALLY, range, startHosts } from '../../actors/hosts.ts'
 import { failure } from '../../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from '../support.ts'
@@ -57,7 +58,7 @@ describe('a provider with a concurrency limit', () => {
     const { provider, remote, worker } = await setup({ concurrency: 1 })
     using arrivals = vi.spyOn(IncomingCall.prototype, 'isAbandoned')
     const results = Promise.allSettled(range(3).map((id) => remote.work(id)))
-    const { calls } = provider.serviceHost
+    const { calls } = internalsOf(provider)
     await expect.poll(() => calls.served.list(), EVENTUALLY).toHaveLength(3)
     const [running, first, second] = arrivals.mock.contexts as [IncomingCall, IncomingCall, IncomingCall]
     first.canMove = second.canMove = () => true
@@ -287,7 +288,7 @@ describe('a burst that exceeds the limit of the connection', () => {
     await knowsProviders(caller)
     const writable = deferred()
     using congested = vi.spyOn(CallerState.prototype, 'isCongested', 'get').mockReturnValue(true)
-    using wait = vi.spyOn(provider.serviceHost.calls.transport, 'whenWritable').mockReturnValue(writable.promise)
+    using wait = vi.spyOn(internalsOf(provider).calls.transport, 'whenWritable').mockReturnValue(writable.promise)
 
     const files = caller.proxy<{ read(): string }>('files', { timeout: 10_000 })
     const waiting = files.read()

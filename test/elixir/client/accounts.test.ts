@@ -1,5 +1,6 @@
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { type ClientNode, ElixirError, structName } from '../../../src/elixir/client/index.ts'
 import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { loadLibrary } from '../../interop/support/phoenix.ts'
@@ -14,7 +15,7 @@ function testAccounts(call: RemoteCall): void {
   const selectors = {
     call: (_: unknown, ...request: Parameters<RemoteCall>) => call(request[0], request[1], request[2]),
   }
-  const node = { serviceHost: { selectors } } as unknown as ClientNode
+  const node = { [NODE_INTERNALS]: { selectors } } as unknown as ClientNode
   const accounts: AccountsClient = createAccountsClient(node, 'my_app@*')
   const admin = async (): Promise<User> => (await accounts.listUsers({ role: 'admin' }))[0] as User
 

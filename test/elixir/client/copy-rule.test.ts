@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import * as elixir from '../../../src/elixir/client/index.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
@@ -67,7 +68,7 @@ async function sent(value: unknown, type = t.term, ...params: object[]): Promise
       throw raised({ node: 'app@host', module: atom(module), name: atom(name), arity: 2 }, 'error', atom('badarg'), [])
     return null
   }
-  const node = { serviceHost: { selectors: { call } } } as unknown as elixir.ClientNode
+  const node = { [NODE_INTERNALS]: { selectors: { call } } } as unknown as elixir.ClientNode
   await elixir
     .createClient(node, 'app@*', 'Rule', { specs: { run: t.spec('run', [type, t.optional(t.params())]) } })
     .run?.(value, ...params)

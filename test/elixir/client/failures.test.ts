@@ -1,4 +1,5 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import {
   type ClientNode,
   createClient,
@@ -19,7 +20,7 @@ let modules = 0
 function clientOf(answer: (name: string, args: readonly Term[]) => Term, specs: Specs = {}) {
   const selectors = { call: async (_: unknown, __: string, name: string, args: readonly Term[]) => answer(name, args) }
   const module = `Failures${++modules}`
-  const node = { serviceHost: { selectors } } as unknown as ClientNode
+  const node = { [NODE_INTERNALS]: { selectors } } as unknown as ClientNode
   return { module, client: createClient<Client>(node, 'app@*', module, { specs }) }
 }
 

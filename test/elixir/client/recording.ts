@@ -9,7 +9,7 @@ import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { RpcError, raised, undefinedFunction } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { atom, charlist, decode, encode, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { entries, isList, isMapLike, isTuple, type Tuple } from '../../../src/erlang/term/term.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 
 const folder = new URL('recorded/', import.meta.url)
 const SLASH = '/'.charCodeAt(0)

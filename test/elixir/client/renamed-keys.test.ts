@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import {
   type ClientNode,
   createClient,
@@ -19,7 +20,7 @@ async function sent(type: Type, value: unknown): Promise<unknown> {
   const call = async (_: unknown, _module: string, _name: string, args: unknown[]) => {
     received = args[0]
   }
-  const node = { serviceHost: { selectors: { call } } } as unknown as ClientNode
+  const node = { [NODE_INTERNALS]: { selectors: { call } } } as unknown as ClientNode
   await createClient(node, 'app@*', 'Keys', { specs: { run: t.spec('run', [type]) } }).run?.(value)
   return received
 }

@@ -2,7 +2,7 @@
 import { randomUUID } from 'node:crypto'
 import { beforeAll, expect, it } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { storeEngineChecks } from '../../support/conformance/store-engine-checks.ts'

@@ -5,7 +5,7 @@ import { Reads } from '../../../src/engines/database/reads.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import { cover } from '../../../src/engines/database/subscriptions.ts'
 import { type EngineFactory, Version } from '../../../src/store/index.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { describeServer, POSTGRES, REDIS, readyStores } from './servers.ts'
 

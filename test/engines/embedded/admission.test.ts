@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { type Deferred, deferred } from '../../../src/base/wait.ts'
 import { Admission } from '../../../src/engines/embedded/admission.ts'
 import type { Request } from '../../../src/engines/embedded/replication/log/messages.ts'
@@ -11,7 +12,7 @@ const REQUEST = { operation: { kind: 'write', writes: [{ key: 'guarded', bytes: 
 it('each peer has its own limit of pending checks, and both allowed and refused writes free their place', async () => {
   for (const random of randomRuns(5)) {
     let verdict = deferred()
-    const host = { serviceHost: { limits: { storeRequests: LIMIT } } }
+    const host = { [NODE_INTERNALS]: { limits: { storeRequests: LIMIT } } }
     const context = { host, guarded: 'guarded', admit: () => verdict.promise } as unknown as EngineContext
     const admission = new Admission(context, { read: () => 1 })
     const pending: { peer: string; verdict: Deferred<void>; result: Promise<{ code: string } | undefined> }[] = []
@@ -40,7 +41,7 @@ it('each peer has its own limit of pending checks, and both allowed and refused 
 
 it('only guarded keys are checked, wherever they are in a batch, and they cannot be incremented', async () => {
   const checked: unknown[] = []
-  const host = { name: 'self', serviceHost: { limits: { storeRequests: LIMIT } } }
+  const host = { name: 'self', [NODE_INTERNALS]: { limits: { storeRequests: LIMIT } } }
   const admit = async ({ kind, key }: Put | Delete, node: string) => void checked.push(`${node} ${kind} ${key}`)
   const context = { host, guarded: 'guarded', admit } as unknown as EngineContext
   const admission = new Admission(context, { read: () => 1 })

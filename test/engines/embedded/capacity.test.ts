@@ -2,7 +2,7 @@
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it, vi } from 'vitest'
 import { type Footprint, MemoryGauge } from '../../../src/engines/embedded/memory-gauge.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import { Cluster } from '../../support/cluster.ts'

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import type { EngineFactory } from '../../../src/store/engine/engine.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { storeEngineChecks } from '../../support/conformance/store-engine-checks.ts'

@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { PeerChannel } from '../../../src/engines/embedded/peer-channel.ts'
 import type { ReplicaMessage } from '../../../src/engines/embedded/replication/log/messages.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'
@@ -18,7 +19,7 @@ function setUp() {
   const [sendToName, warn] = [vi.fn(), vi.fn()]
   const serve = vi.fn().mockReturnValue({ end: record('ended') })
   const followCluster = vi.fn().mockReturnValue(record('unsubscribed'))
-  const serviceHost = {
+  const internals = {
     clock,
     serve,
     followCluster,
@@ -31,7 +32,7 @@ function setUp() {
   }
   const context = {
     clock,
-    host: { serviceHost },
+    host: { [NODE_INTERNALS]: internals },
     logger: { warn, error: warn },
     name: 'shop',
     options: { heartbeat: 1000 },

@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { ValueFetcher } from '../../../src/engines/embedded/value-fetcher.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -11,7 +12,7 @@ function setUp() {
   const entry = { version: VERSION, bytes: BYTES, missingBytes: 1 as number | undefined, restore: vi.fn() }
   const replica = { leader: 'a', nodes: ['a', 'b'], table: { read: () => entry } }
   const link = { send: { queuedBytes: 0 } }
-  const host = { serviceHost: { linkTo: () => link } }
+  const host = { [NODE_INTERNALS]: { linkTo: () => link } }
   const context = { clock: new FakeClock(), host, options: { members: ['a', 'b'], heartbeat: 10 } }
   const send = vi.fn()
   const fetcher = new ValueFetcher(context as never, replica as never, send)

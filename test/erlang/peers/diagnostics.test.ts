@@ -1,7 +1,7 @@
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { mesh } from '../../../src/pubsub/index.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import { Cluster } from '../../support/cluster.ts'
 
 /** Subscribes to channels, until the returned function is called. */

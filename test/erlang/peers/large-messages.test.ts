@@ -1,6 +1,7 @@
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import { Inbox } from '../../pubsub/inbox.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -53,7 +54,7 @@ it('a message that is too large for the other node is rejected, and nothing is s
 })
 
 it('an oversized reply or result fails the call with the reason', async () => {
-  const [link] = [receiver.serviceHost.linkTo(atom(sender.name))]
+  const [link] = [internalsOf(receiver).linkTo(atom(sender.name))]
   if (link !== undefined) link.send.maxMessageBytes = MiB
   const source = { name: 'source', node: receiver.name }
   await expect(sender.call(source, 1)).rejects.toThrow(/a message of \d+ bytes is too large/)
@@ -63,7 +64,7 @@ it('an oversized reply or result fails the call with the reason', async () => {
 
 it('a message that is too large for this node is discarded, its caller is told, and the link stays up', async () => {
   // Simulate a sender that is unaware of this limit.
-  const link = sender.serviceHost.linkTo(atom(receiver.name))
+  const link = internalsOf(sender).linkTo(atom(receiver.name))
   if (link !== undefined) link.send.maxMessageBytes = Number.POSITIVE_INFINITY
   const during = sender.call(sink(), 'during')
   await expect(sender.call(sink(), large)).rejects.toThrow(

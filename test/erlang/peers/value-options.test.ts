@@ -2,7 +2,8 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, isAtom, type Term, tuple } from '../../../src/erlang/term/index.ts'
-import type { StartOptions, TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../../src/start/start-options.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import { Inbox } from '../../pubsub/inbox.ts'
 import { Cluster } from '../../support/cluster.ts'
 

@@ -1,6 +1,7 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { CallDurations } from '../../../src/erlang/process/call-durations.ts'
 import type { NodeInternals } from '../../../src/node/node-internals.ts'
 import { type ReadinessOptions, unreadyReason } from '../../../src/node/readiness.ts'
@@ -63,7 +64,7 @@ export class FakeNode extends EventEmitter {
   leaving = false
   closed = false
   readonly closers = new Set<() => Promise<void> | void>()
-  readonly serviceHost = {
+  readonly [NODE_INTERNALS] = {
     clock: this.clock,
     logger: this.log,
     calls: {

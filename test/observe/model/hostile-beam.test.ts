@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../src/node/local-node.ts'
 import { beamNames, identifyBeam, readBeamState } from '../../../src/observe/model/beam-node.ts'
@@ -9,7 +10,7 @@ const options = { timeout: 1000, signal: new AbortController().signal }
 function fakeNode(...answers: readonly Term[]): LocalNode {
   let next = 0
   const rpc = async (): Promise<Term> => answers[next++] as Term
-  return { rpc, serviceHost: { isConnected: () => true } } as unknown as LocalNode
+  return { rpc, [NODE_INTERNALS]: { isConnected: () => true } } as unknown as LocalNode
 }
 
 it('values from a BEAM node are limited in size', async () => {

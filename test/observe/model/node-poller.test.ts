@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { KnownNode } from '../../../src/observe/model/known-node.ts'
@@ -12,9 +13,9 @@ const refusal = (reason: string): Term => tuple(atom('error'), atom(reason))
 function setUp() {
   const clock = new FakeClock()
   const call = vi.fn(async (_to: unknown, _request: Term) => reportOf('b@h'))
-  const serviceHost = { clock, isConnected: vi.fn(() => true), logger: { error: vi.fn() } }
+  const internals = { clock, isConnected: vi.fn(() => true), logger: { error: vi.fn() } }
   const onReport = vi.fn()
-  const poller = new NodePoller({ call, serviceHost } as never, () => 0, {
+  const poller = new NodePoller({ call, [NODE_INTERNALS]: internals } as never, () => 0, {
     filter: (report) => report,
     onReport,
     onPeerChange() {},
@@ -22,7 +23,7 @@ function setUp() {
   const known = new KnownNode('b@h', false, 0)
   known.setState('connected', 0)
   const poll = () => poller.poll(known, { parts: [], watched: false, beamInterval: 5000 })
-  return { call, clock, known, onReport, poll, poller, serviceHost }
+  return { call, clock, known, onReport, poll, poller, internals }
 }
 
 it('has one request to a node in flight at a time, and none to a node that is down', async () => {
@@ -77,20 +78,20 @@ it.for([
 })
 
 it('opens no connection, and waits for a node whose connection is gone', async () => {
-  const { call, known, poll, serviceHost } = setUp()
+  const { call, known, poll, internals } = setUp()
   await poll()
-  serviceHost.isConnected.mockReturnValue(false)
+  internals.isConnected.mockReturnValue(false)
   await poll()
   expect([known.answer.state, call.mock.calls.length]).toEqual(['waiting', 1])
 })
 
 it('logs an unexpected error instead of rejecting', async () => {
-  const { known, onReport, poll, serviceHost } = setUp()
+  const { known, onReport, poll, internals } = setUp()
   onReport.mockImplementation(() => {
     throw new Error('bug')
   })
   await poll()
-  expect([known.answer.state, serviceHost.logger.error.mock.calls.length]).toEqual(['invalid', 1])
+  expect([known.answer.state, internals.logger.error.mock.calls.length]).toEqual(['invalid', 1])
 })
 
 it('asks a node for a report again after a reconnect, even if a BEAM node had its name', async () => {

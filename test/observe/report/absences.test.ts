@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import type { AutoNamedProcess } from '../../../src/erlang/peers/auto-named-process.ts'
 import { type Atom, atom } from '../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../src/node/local-node.ts'
@@ -23,7 +24,7 @@ describe('a node that disconnected without a graceful shutdown', () => {
     const followCluster = ({ joined }: { joined(peer: Atom): void }): void => {
       observer.greeted = joined
     }
-    const serviceHost = {
+    const internals = {
       followCluster,
       clusters: { isForeign: () => false },
       self: atom('self@h'),
@@ -32,7 +33,9 @@ describe('a node that disconnected without a graceful shutdown', () => {
       autoNamedProcess: (node: Atom) => autoNamed.get(node),
     }
     events = new EventEmitter()
-    absences = getAbsenceTracker(Object.assign(events, { serviceHost, nodes: () => [] }) as unknown as LocalNode)
+    absences = getAbsenceTracker(
+      Object.assign(events, { [NODE_INTERNALS]: internals, nodes: () => [] }) as unknown as LocalNode,
+    )
   })
 
   const start = (name: string, program?: string): void => {

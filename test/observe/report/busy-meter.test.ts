@@ -1,4 +1,5 @@
 import { expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { BusyMeter } from '../../../src/observe/report/busy-meter.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
@@ -7,8 +8,12 @@ function setUp() {
   const disable = vi.fn()
   const enable = vi.fn((_: (server: string, ms: number) => void) => disable)
   const pubsub = { name: 'chat', countTopics: vi.fn(() => new Map([['lobby', 10]])) }
-  const serviceHost = { clock, calls: { core: { processes: { durations: { served: { enable } } } } } }
-  const meter = new BusyMeter({ serviceHost, whereis: () => undefined, pubsubs: () => [pubsub] } as never)
+  const internals = { clock, calls: { core: { processes: { durations: { served: { enable } } } } } }
+  const meter = new BusyMeter({
+    [NODE_INTERNALS]: internals,
+    whereis: () => undefined,
+    pubsubs: () => [pubsub],
+  } as never)
   meter.start()
   const call = (server: string, ms: number) => enable.mock.lastCall?.[0](server, ms)
   return { call, clock, disable, enable, meter, pubsub }

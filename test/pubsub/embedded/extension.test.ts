@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { atom, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { shareScope, TsunagiExtension } from '../../../src/pubsub/embedded/extension.ts'
 import { type RetainedStamp, RetainedValues } from '../../../src/pubsub/retained.ts'
@@ -21,8 +22,14 @@ function fakeHost() {
   const call = vi.fn(async (_to: Pid, _request: Term): Promise<Term> => reply(false))
   const end = vi.fn()
   const process = { end, callHandler: (_request: Term): Term => undefined }
-  const serviceHost = { clock, serve: () => process }
-  const host = { name: 'self', call, serviceHost, pg: () => scope, whereis: (): Pid | undefined => undefined }
+  const internals = { clock, serve: () => process }
+  const host = {
+    name: 'self',
+    call,
+    [NODE_INTERNALS]: internals,
+    pg: () => scope,
+    whereis: (): Pid | undefined => undefined,
+  }
   return { call, clock, end, host, process, scope }
 }
 

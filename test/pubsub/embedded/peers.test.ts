@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { atom, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { GroupNames } from '../../../src/pubsub/embedded/messages.ts'
 import { PeerDispatchers, PeerSender, PubSubPeer, PubSubPeers } from '../../../src/pubsub/embedded/peers.ts'
@@ -76,7 +77,7 @@ describe('a broadcast to BEAM nodes', () => {
     const rpc = vi.fn(async (_node: string, module: string, _name: string, [dispatcher]: Term[]) =>
       module === 'code' ? tuple(atom('module'), dispatcher) : dispatcher !== atom('missing'),
     )
-    const host = { rpc, serviceHost: { isOurs: () => false, linkTo: () => ({ send }) } } as never
+    const host = { rpc, [NODE_INTERNALS]: { isOurs: () => false, linkTo: () => ({ send }) } } as never
     const dropped = (cause: string, _count: number, { topic }: Outgoing) => log.push(`${cause} ${topic}`)
     const sender = new PeerSender({ host, terms: {}, dropped } as never, pid('self@host'))
     const [b, c] = ['b', 'c'].map((name) => {

@@ -3,7 +3,13 @@ import { DOWN } from '../../../src/erlang/process/exit-reason.ts'
 import { atom, type Pid, Reference, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { NodeInternals } from '../../../src/node/node-internals.ts'
 import type { Entry } from '../../../src/pubsub/presence/entry.ts'
-import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from '../../../src/pubsub/presence/owners.ts'
+import {
+  type HandleOwner,
+  Owners,
+  type PresenceHandle,
+  PresenceHandleImpl,
+  TermNormalizer,
+} from '../../../src/pubsub/presence/owners.ts'
 
 const USER = { key: 'user' } as Pid
 
@@ -28,7 +34,7 @@ function presenceOwners() {
   const owners = new Owners({ serve } as unknown as NodeInternals, ended)
 
   const track = (pid: Pid, key: string): PresenceHandle => {
-    const handle = new PresenceHandle({ topic: 'room', pid } as Entry, key, {} as HandleOwner)
+    const handle = new PresenceHandleImpl({ topic: 'room', pid } as Entry, key, {} as HandleOwner)
     owners.add(handle)
     return handle
   }

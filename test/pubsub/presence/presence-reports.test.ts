@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { describe, expect, it, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import type { Diff, Entry } from '../../../src/pubsub/presence/entry.ts'
 import type { ResolvedPresenceOptions } from '../../../src/pubsub/presence/presence-options.ts'
 import { type PresenceEvents, PresenceReports } from '../../../src/pubsub/presence/presence-reports.ts'
@@ -11,7 +12,7 @@ const joinOf = (key: string) => ({ joins: [{ topic: 'room', key, replica: '1 b' 
 function presenceReports(chosen: Partial<ResolvedPresenceOptions> = {}) {
   const emitter = new EventEmitter<PresenceEvents>()
   const warn = vi.fn()
-  const host = { node: { serviceHost: { logger: { warn }, limits: { mailboxBytes: 1_000_000 } } } }
+  const host = { node: { [NODE_INTERNALS]: { logger: { warn }, limits: { mailboxBytes: 1_000_000 } } } }
   const options = { name: 'main', poolSize: 1, broadcastDiffs: false, ...chosen } as ResolvedPresenceOptions
   const views = { present: (entry: Entry) => entry, diff: (diff: Diff) => diff } as unknown as Views
   const reports = new PresenceReports(emitter, options, host as unknown as PresenceHost, views)

@@ -2,7 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { FUNCTION_PREFIX } from '../../../src/store/engine/function-keys.ts'
 import { definitionTerm } from '../../../src/store/functions/definition.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { Cluster, errorOf, type Member } from './support.ts'
 

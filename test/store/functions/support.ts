@@ -7,7 +7,8 @@ import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import type { FunctionError } from '../../../src/store/functions/definition.ts'
 import type { FunctionOptions } from '../../../src/store/functions/function-library.ts'
-import { Functions } from '../../../src/store/functions/functions.ts'
+import type { Functions } from '../../../src/store/functions/functions.ts'
+import { FunctionsImpl } from '../../../src/store/functions/functions.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 /** Returns the error that a function throws or rejects with. */
@@ -32,7 +33,7 @@ export class Member {
 
   constructor(name: string, options: FunctionOptions | undefined) {
     this.name = name
-    this.functions = new Functions(options, {
+    this.functions = new FunctionsImpl(options, {
       self: name,
       clock: this.clock,
       logger: { ...silentLogger, warn: (_data, message) => void this.warnings.push(message) },

@@ -3,7 +3,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { AcquiredLock, Store } from '../../../src/store/index.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 

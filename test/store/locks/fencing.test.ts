@@ -5,7 +5,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { isRoleKey } from '../../../src/store/engine/role-rules.ts'
 import type { LockHandle, Store } from '../../../src/store/index.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 import { describeEveryEngine, openDefaultStores } from '../every-engine.ts'
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { isRoleKey } from '../../../src/store/engine/role-rules.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 import { describeServer, REDIS } from '../../engines/database/servers.ts'
 

@@ -2,7 +2,7 @@ import { once } from 'node:events'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Store, StoreOptions } from '../../../src/store/index.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { FakeClock } from '../../../src/testing/index.ts'
 import { clusterOf, roundTrip } from '../../calls/support.ts'
 

@@ -2,9 +2,10 @@ import { once } from 'node:events'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
-import { Leader } from '../../../src/store/locks/leader.ts'
+import { LeaderImpl } from '../../../src/store/locks/leader.ts'
 import { RoleRequest } from '../../../src/store/locks/role-request.ts'
-import { Singleton, type StartSingleton } from '../../../src/store/locks/singleton.ts'
+import type { StartSingleton } from '../../../src/store/locks/singleton.ts'
+import { SingletonImpl } from '../../../src/store/locks/singleton.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -55,7 +56,7 @@ async function runAlone(start: StartSingleton) {
   const [request, failed] = [new RoleRequest('singleton', 'job', () => {}), vi.fn()]
   request.grant(1)
   const roles = { ready() {}, hold: (_kind: string, _name: string, use: (it: object) => unknown) => use(request) }
-  const singleton = new Singleton(
+  const singleton = new SingletonImpl(
     { clock: new FakeClock(), onClose() {} } as never,
     roles as never,
     'job',
@@ -103,7 +104,7 @@ it('a leader emits a change for each new fencing token, and is not this node if 
     onChange: vi.fn().mockReturnValue(stop),
     isHeldByNamesake: vi.fn().mockReturnValue(false),
   }
-  const leader = new Leader({} as never, roles as never, 'a', 'billing', false).on('change', changed)
+  const leader = new LeaderImpl({} as never, roles as never, 'a', 'billing', false).on('change', changed)
   for (const fence of [1, 2, 2]) {
     holder.mockReturnValue({ node: 'a', fence })
     roles.onChange.mock.lastCall?.[2]()

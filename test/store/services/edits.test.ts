@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
 /** Starts a service whose `run` executes any handler in a call. */

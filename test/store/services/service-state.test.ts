@@ -2,7 +2,8 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { decode, encode, type Term } from '../../../src/erlang/term/index.ts'
 import { HEAD } from '../../../src/store/engine/service-keys.ts'
 import { Draft } from '../../../src/store/services/draft.ts'
-import { ServiceState } from '../../../src/store/services/service-state.ts'
+import type { ServiceState } from '../../../src/store/services/service-state.ts'
+import { ServiceStateImpl } from '../../../src/store/services/service-state.ts'
 import { Transaction } from '../../../src/store/services/transaction.ts'
 import { MAX_KEY_BYTES } from '../../../src/store/values/keys.ts'
 
@@ -11,7 +12,7 @@ function stateOver(values: Record<string, Term> = {}, full?: string) {
   const draft = new Draft({ read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored })
   onTestFinished(() => draft.close())
   const changed = vi.fn()
-  return { changed, draft, state: new ServiceState(draft, {}, changed, { prefix: 'é/', full: () => full }) }
+  return { changed, draft, state: new ServiceStateImpl(draft, {}, changed, { prefix: 'é/', full: () => full }) }
 }
 
 it.each<[string, (state: ServiceState) => unknown]>([

@@ -1,6 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { StoreError } from '../../../src/store/engine/store-error.ts'
-import { type Store, storeInternals } from '../../../src/store/store.ts'
+import type { Store } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { Cluster } from '../../support/cluster.ts'
 
 type Write = (options: { signal: AbortSignal }) => Promise<unknown>

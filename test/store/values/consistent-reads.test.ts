@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import type { StartOptions } from '../../../src/start/tsunagi.ts'
+import type { StartOptions } from '../../../src/start/start-options.ts'
 import type { Store, StoreOptions } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { SlowPort } from '../../support/slow-network.ts'

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { atom, tuple } from '../../../src/index.ts'
 import { IMPORT_MARKER_KEY } from '../../../src/store/engine/service-keys.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 

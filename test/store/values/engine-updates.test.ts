@@ -3,7 +3,7 @@
 import { expect, it, vi } from 'vitest'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 
 describeEveryEngine('updates', (open) => {

@@ -5,7 +5,8 @@ import { type Deferred, deferred } from '../../../src/base/wait.ts'
 import type { Change, Entry } from '../../../src/store/engine/engine.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import type { StoreCore } from '../../../src/store/values/store-core.ts'
-import { StoreWatch, type WatchScope } from '../../../src/store/values/store-watch.ts'
+import type { StoreWatch, WatchScope } from '../../../src/store/values/store-watch.ts'
+import { StoreWatchImpl } from '../../../src/store/values/store-watch.ts'
 
 /** A table in which `dropped` is a value that this node has to fetch. The test ends each fetch. */
 function watchedTable() {
@@ -38,7 +39,7 @@ function watchedTable() {
   }
   const watch = (scope: Partial<WatchScope> = {}) => {
     const defaults = { prefix: '', keyPrefix: '', isOneKey: false, snapshot: true, capacity: 2, signal: undefined }
-    return new StoreWatch(core, { ...defaults, ...scope })
+    return new StoreWatchImpl(core, { ...defaults, ...scope })
   }
   return { closers, fetches, listeners, watch, write }
 }

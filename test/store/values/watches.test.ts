@@ -5,7 +5,7 @@ import { mesh } from '../../../src/engines/embedded/embedded-engine.ts'
 import { ReadKeys } from '../../../src/engines/embedded/replication/log/eviction.ts'
 import { atom, isTuple, tuple } from '../../../src/erlang/term/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
-import { storeInternals } from '../../../src/store/store.ts'
+import { storeInternals } from '../../../src/store/store-impl.ts'
 import { clusterOf } from '../../calls/support.ts'
 
 const MAX_WATCHES = 10_000

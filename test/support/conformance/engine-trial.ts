@@ -1,7 +1,7 @@
 // What the conformance suites for store and pub/sub engines share.
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
-import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
+import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 
 /** An engine and the test fixture that its author provides for it. */
 export interface EngineUnderTest<Engine> {

@@ -58,7 +58,71 @@ export interface TransOptions extends Omit<LockOptions, 'process'> {
  * A name can be any term. It belongs to one process in the cluster, and is released when that process exits or its node
  * disconnects.
  */
-export class Global {
+export interface Global {
+  /**
+   * Registers a cluster-wide name for a process on any node. Resolves once all nodes know the name.
+   *
+   * @returns `'no'` when the name is taken, or the process already has a global name
+   * @throws TsunagiError `ERR_NOT_VISIBLE`, `ERR_CLOSED`; OptionError
+   */
+  registerName(name: Term, process: Pid | ServerRef, options?: RegisterNameOptions): Promise<'yes' | 'no'>
+
+  /** Registers a name for a process, even if another process has it. Otherwise like {@link Global.registerName}. */
+  reRegisterName(name: Term, process: Pid | ServerRef, options?: RegisterNameOptions): Promise<'yes'>
+
+  /** Unregisters a name cluster-wide. Does nothing if the name is not registered. */
+  unregisterName(name: Term, options?: { readonly signal?: AbortSignal | undefined }): Promise<void>
+
+  /**
+   * The process registered under a name. Names from a node that has just connected may be missing: see
+   * {@link Global.sync}.
+   */
+  whereisName(name: Term): Pid | undefined
+
+  /** All registered names. */
+  registeredNames(): Term[]
+
+  /**
+   * Sends a message to the process registered under a name, and returns its pid.
+   *
+   * @throws TsunagiError `ERR_NOPROC` when no process has the name, `ERR_LINK_FULL`, `ERR_ENCODE`
+   */
+  send(name: Term, message: Term): Pid
+
+  /**
+   * Resolves when this node has the same names as all connected visible nodes, or as the given `nodes`. Nodes that
+   * cannot be reached are skipped.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000)
+   */
+  sync(options?: WaitOptions & { readonly nodes?: readonly string[] | undefined }): Promise<void>
+
+  /**
+   * Sets a lock on a resource. Resolves to false when another requester holds it and all retries have failed. Equal
+   * requesters share the lock, and each process that set it must delete it.
+   *
+   * The resource `global` guards the names: do not lock it.
+   */
+  setLock(resource: Term, requester: Term, options?: LockOptions): Promise<boolean>
+
+  /** Releases a lock acquired with {@link Global.setLock}. Pass the same `nodes` and `process` as in that call. */
+  delLock(resource: Term, requester: Term, options?: Pick<LockOptions, 'nodes' | 'process'>): Promise<void>
+
+  /**
+   * Runs a function while a resource is locked. Resolves to the function's result, or to `'aborted'` when all retries
+   * have failed. The function receives the process that holds the lock. If that process exits, the lock is released and
+   * this rejects with `ExitError`, even while the function is still running.
+   */
+  trans<T>(resource: Term, run: (holder: Process) => T | PromiseLike<T>, options?: TransOptions): Promise<T | 'aborted'>
+
+  /**
+   * Disconnects from all nodes of the cluster, which stay connected to each other. Nodes that should stay connected,
+   * such as those in `connectTo`, are redialed. Returns the names of the disconnected nodes.
+   */
+  disconnect(): string[]
+}
+
+export class GlobalImpl implements Global {
   readonly #service: NameServer | undefined
   #hasWarnedAboutLeaving = false
 
@@ -66,12 +130,6 @@ export class Global {
     this.#service = service
   }
 
-  /**
-   * Registers a cluster-wide name for a process on any node. Resolves once all nodes know the name.
-   *
-   * @returns `'no'` when the name is taken, or the process already has a global name
-   * @throws TsunagiError `ERR_NOT_VISIBLE`, `ERR_CLOSED`; OptionError
-   */
   async registerName(name: Term, process: Pid | ServerRef, options: RegisterNameOptions = {}): Promise<'yes' | 'no'> {
     const service = this.#requireServer()
     const { signal } = options
@@ -87,7 +145,6 @@ export class Global {
     }, signal)
   }
 
-  /** Registers a name for a process, even if another process has it. Otherwise like {@link Global.registerName}. */
   async reRegisterName(name: Term, process: Pid | ServerRef, options: RegisterNameOptions = {}): Promise<'yes'> {
     const service = this.#requireServer()
     const method = toResolveMethod(options)
@@ -98,7 +155,6 @@ export class Global {
     }, options.signal)
   }
 
-  /** Unregisters a name cluster-wide. Does nothing if the name is not registered. */
   async unregisterName(name: Term, options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     const service = this.#requireServer()
     rejectUnknownOptions(options, ['signal'])
@@ -108,26 +164,16 @@ export class Global {
     }, options.signal)
   }
 
-  /**
-   * The process registered under a name. Names from a node that has just connected may be missing: see
-   * {@link Global.sync}.
-   */
   whereisName(name: Term): Pid | undefined {
     return this.#requireServer().whereis(name)
   }
 
-  /** All registered names. */
   registeredNames(): Term[] {
     return this.#requireServer()
       .state.names.entries()
       .map(({ name }) => name)
   }
 
-  /**
-   * Sends a message to the process registered under a name, and returns its pid.
-   *
-   * @throws TsunagiError `ERR_NOPROC` when no process has the name, `ERR_LINK_FULL`, `ERR_ENCODE`
-   */
   send(name: Term, message: Term): Pid {
     const service = this.#requireServer()
     const pid = service.whereis(name)
@@ -136,12 +182,6 @@ export class Global {
     return pid
   }
 
-  /**
-   * Resolves when this node has the same names as all connected visible nodes, or as the given `nodes`. Nodes that
-   * cannot be reached are skipped.
-   *
-   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000)
-   */
   async sync(options: WaitOptions & { readonly nodes?: readonly string[] | undefined } = {}): Promise<void> {
     const service = this.#requireServer()
     rejectUnknownOptions(options, ['nodes', ...WAIT_OPTIONS])
@@ -162,28 +202,16 @@ export class Global {
     }
   }
 
-  /**
-   * Sets a lock on a resource. Resolves to false when another requester holds it and all retries have failed. Equal
-   * requesters share the lock, and each process that set it must delete it.
-   *
-   * The resource `global` guards the names: do not lock it.
-   */
   async setLock(resource: Term, requester: Term, options: LockOptions = {}): Promise<boolean> {
     const { client, nodes } = this.#lockClient(options)
     return await client.set({ resource, requester }, nodes, options)
   }
 
-  /** Releases a lock acquired with {@link Global.setLock}. Pass the same `nodes` and `process` as in that call. */
   async delLock(resource: Term, requester: Term, options: Pick<LockOptions, 'nodes' | 'process'> = {}): Promise<void> {
     const { client, nodes } = this.#lockClient(options)
     await client.delete({ resource, requester }, nodes)
   }
 
-  /**
-   * Runs a function while a resource is locked. Resolves to the function's result, or to `'aborted'` when all retries
-   * have failed. The function receives the process that holds the lock. If that process exits, the lock is released and
-   * this rejects with `ExitError`, even while the function is still running.
-   */
   async trans<T>(
     resource: Term,
     run: (holder: Process) => T | PromiseLike<T>,
@@ -215,10 +243,6 @@ export class Global {
     })
   }
 
-  /**
-   * Disconnects from all nodes of the cluster, which stay connected to each other. Nodes that should stay connected,
-   * such as those in `connectTo`, are redialed. Returns the names of the disconnected nodes.
-   */
   disconnect(): string[] {
     const service = this.#requireServer()
     const nodes = service.peers()

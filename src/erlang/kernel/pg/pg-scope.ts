@@ -5,6 +5,7 @@ import { Callbacks, emit, warnAboutUnknownEvents } from '../../../base/events.ts
 import type { Limits } from '../../../base/limits.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { integer, rejectUnknownOptions } from '../../../base/options.ts'
+import type { BufferedIterator } from '../../../base/queue.ts'
 import { AsyncQueue } from '../../../base/queue.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
 import type { Link } from '../../link/link.ts'
@@ -62,8 +63,83 @@ export interface PgScopeEvents {
  *
  * Behaves like OTP's `pg`. Sends protocol version 0, and also accepts version 1 (OTP 29).
  */
-export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposable {
+export interface PgScope extends EventEmitter<PgScopeEvents>, AsyncDisposable {
   /** The scope's name, the same on all nodes. */
+  readonly name: string
+  /** The scope's process, registered under the scope's name. It cannot be killed; close the scope instead. */
+  readonly pid: Pid
+  readonly closed: boolean
+
+  /**
+   * Adds local processes to a group. A process that is already a member joins again. A process that has exited is
+   * skipped without an error, since it could just as well exit right after joining.
+   *
+   * @param group any term without −0.0, which OTP 25 and 26 treat as 0.0
+   * @throws OptionError for a pid of another node, which must join through the scope there (OTP: `nolocal`);
+   *   EncodeError for a group that is not a term; TsunagiError `ERR_CLOSED`
+   */
+  join(group: Term, members: PgMember | readonly PgMember[]): void
+
+  /**
+   * Removes local processes from a group. A process that joined several times loses only one membership. Returns false
+   * if none of them was a member (OTP: `not_joined`).
+   *
+   * @throws OptionError for a pid of another node; TsunagiError `ERR_CLOSED`
+   */
+  leave(group: Term, members: PgMember | readonly PgMember[]): boolean
+
+  /**
+   * Resolves when the members on all connected nodes are known. That takes one round trip after a node has connected,
+   * or after the scope was opened.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT` if a node does not answer within `timeout` ms (default 5000); the signal's
+   *   reason
+   */
+  ready(options?: WaitOptions): Promise<void>
+
+  /**
+   * All members of a group, in no particular order. The array is frozen. Until the group changes, each call returns the
+   * same array, so that calling this for every message is cheap.
+   */
+  members(group: Term): readonly Pid[]
+
+  /** The members of a group on this node. */
+  localMembers(group: Term): readonly Pid[]
+
+  /** All groups that have members. OTP: `which_groups`. */
+  groups(): Term[]
+
+  /** All groups that have members on this node. OTP: `which_local_groups`. */
+  localGroups(): Term[]
+
+  /**
+   * Monitors a group. Returns an async iterator over the processes that join and leave from now on, with the current
+   * `members`. Iteration stops when the scope closes. With `to`, a process gets messages `{Ref, join | leave, Group,
+   * [Pid]}` instead, until it exits or {@link PgScope.demonitor} is called. OTP: `pg:monitor/2`.
+   *
+   * @throws TsunagiError `ERR_CLOSED`; `ERR_NOPROC` if `to` is not a running process of this node
+   */
+  monitor(group: Term, options?: PgMonitorOptions): PgMonitor
+  monitor(group: Term, options: PgMessageOptions): { readonly ref: Reference; readonly members: readonly Pid[] }
+
+  /** Monitors all groups of the scope, like {@link PgScope.monitor}. OTP: `pg:monitor_scope/1`. */
+  monitorScope(options?: PgMonitorOptions): PgScopeMonitor
+  monitorScope(options: PgMessageOptions): {
+    readonly ref: Reference
+    readonly groups: ReadonlyMap<Term, readonly Pid[]>
+  }
+
+  /** Stops a monitor with `to`. Returns false when there is none. Messages already sent stay in the mailbox. */
+  demonitor(ref: Reference): boolean
+
+  /**
+   * Closes the scope: its members leave their groups on all nodes but keep running, iterators finish, and the scope's
+   * name is released. `node.pg` then creates a new scope. Idempotent.
+   */
+  close(): Promise<void>
+}
+
+export class PgScopeImpl extends EventEmitter<PgScopeEvents> implements PgScope {
   readonly name: string
   readonly #server: ScopeServer
   /** Monitor callbacks by group key. Monitors of the whole scope use the key {@link ALL}. */
@@ -76,7 +152,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   #events: PgEvent[] = []
   #emitting = false
 
-  /** Use `node.pg`. */
   constructor(name: string, server: ScopeServer, limits: Limits, onClosed: () => void) {
     super()
     warnAboutUnknownEvents<PgScopeEvents>(this, 'a pg scope', { join: 1, leave: 1, close: 1 })
@@ -90,7 +165,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     }
   }
 
-  /** The scope's process, registered under the scope's name. It cannot be killed; close the scope instead. */
   get pid(): Pid {
     return this.#server.pid
   }
@@ -99,14 +173,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return this.#server.closed
   }
 
-  /**
-   * Adds local processes to a group. A process that is already a member joins again. A process that has exited is
-   * skipped without an error, since it could just as well exit right after joining.
-   *
-   * @param group any term without −0.0, which OTP 25 and 26 treat as 0.0
-   * @throws OptionError for a pid of another node, which must join through the scope there (OTP: `nolocal`);
-   *   EncodeError for a group that is not a term; TsunagiError `ERR_CLOSED`
-   */
   join(group: Term, members: PgMember | readonly PgMember[]): void {
     this.#assertOpen()
     const pids = this.#toLocalPids(members)
@@ -116,24 +182,11 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     this.#server.join(key, { name: known === undefined ? copyGroupName(group) : known.name, pids })
   }
 
-  /**
-   * Removes local processes from a group. A process that joined several times loses only one membership. Returns false
-   * if none of them was a member (OTP: `not_joined`).
-   *
-   * @throws OptionError for a pid of another node; TsunagiError `ERR_CLOSED`
-   */
   leave(group: Term, members: PgMember | readonly PgMember[]): boolean {
     this.#assertOpen()
     return this.#server.leave(termKey(group), this.#toLocalPids(members))
   }
 
-  /**
-   * Resolves when the members on all connected nodes are known. That takes one round trip after a node has connected,
-   * or after the scope was opened.
-   *
-   * @throws TsunagiError `ERR_TIMEOUT` if a node does not answer within `timeout` ms (default 5000); the signal's
-   *   reason
-   */
   async ready(options: WaitOptions = {}): Promise<void> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
     this.#assertOpen()
@@ -141,43 +194,29 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
   }
 
   /**
-   * @internal Calls `listener` with each connected node whose members are known, until the returned function is called.
+   * Calls `listener` with each connected node whose members are known, until the returned function is called.
    * It may be called with the same node again.
    */
   whenKnown(listener: (node: Atom) => void): () => void {
     return this.#server.whenKnown(listener)
   }
 
-  /**
-   * All members of a group, in no particular order. The array is frozen. Until the group changes, each call returns the
-   * same array, so that calling this for every message is cheap.
-   */
   members(group: Term): readonly Pid[] {
     return this.#server.groups.members(termKey(group))
   }
 
-  /** The members of a group on this node. */
   localMembers(group: Term): readonly Pid[] {
     return this.#server.groups.localMembers(termKey(group))
   }
 
-  /** All groups that have members. OTP: `which_groups`. */
   groups(): Term[] {
     return Array.from(this.#server.groups.all, ({ name }) => name)
   }
 
-  /** All groups that have members on this node. OTP: `which_local_groups`. */
   localGroups(): Term[] {
     return Array.from(this.#server.groups.local.parts.values(), ({ group }) => group.name)
   }
 
-  /**
-   * Monitors a group. Returns an async iterator over the processes that join and leave from now on, with the current
-   * `members`. Iteration stops when the scope closes. With `to`, a process gets messages `{Ref, join | leave, Group,
-   * [Pid]}` instead, until it exits or {@link PgScope.demonitor} is called. OTP: `pg:monitor/2`.
-   *
-   * @throws TsunagiError `ERR_CLOSED`; `ERR_NOPROC` if `to` is not a running process of this node
-   */
   monitor(group: Term, options?: PgMonitorOptions): PgMonitor
   monitor(group: Term, options: PgMessageOptions): { readonly ref: Reference; readonly members: readonly Pid[] }
   monitor(
@@ -187,7 +226,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return this.#monitor(termKey(group), options, { members: this.members(group) })
   }
 
-  /** Monitors all groups of the scope, like {@link PgScope.monitor}. OTP: `pg:monitor_scope/1`. */
   monitorScope(options?: PgMonitorOptions): PgScopeMonitor
   monitorScope(options: PgMessageOptions): {
     readonly ref: Reference
@@ -200,7 +238,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return this.#monitor(ALL, options, { groups })
   }
 
-  /** Stops a monitor with `to`. Returns false when there is none. Messages already sent stay in the mailbox. */
   demonitor(ref: Reference): boolean {
     const end = this.#messages.delete(ref)
     end?.()
@@ -208,10 +245,6 @@ export class PgScope extends EventEmitter<PgScopeEvents> implements AsyncDisposa
     return end !== undefined
   }
 
-  /**
-   * Closes the scope: its members leave their groups on all nodes but keep running, iterators finish, and the scope's
-   * name is released. `node.pg` then creates a new scope. Idempotent.
-   */
   close(): Promise<void> {
     if (this.closed) return Promise.resolve()
     this.#server.close()
@@ -354,13 +387,13 @@ export interface PgMessageOptions {
 }
 
 /** The changes in one group, as an async iterator. It throws `ERR_LIMIT` if its reader falls too far behind. */
-export interface PgMonitor extends AsyncQueue<PgEvent> {
+export interface PgMonitor extends BufferedIterator<PgEvent> {
   /** The members when the monitor was created. The events are the changes since then. */
   readonly members: readonly Pid[]
 }
 
 /** The changes in all groups of a scope, as an async iterator. See {@link PgMonitor}. */
-export interface PgScopeMonitor extends AsyncQueue<PgEvent> {
+export interface PgScopeMonitor extends BufferedIterator<PgEvent> {
   /**
    * The groups that had members when the monitor was created. Use `mapGet` to look up a group whose name is a tuple or
    * a list.
@@ -406,7 +439,7 @@ export class PgScopeRegistry implements NodeService {
     const known = this.#open.get(name)
     if (known !== undefined) return known.scope
     const server = new ScopeServer(name, this.#core, this.#filter, this.#finder, (link) => this.#mayBeBooting(link))
-    const scope = new PgScope(name.name, server, this.#core.options.limits, () => this.#open.delete(name))
+    const scope = new PgScopeImpl(name.name, server, this.#core.options.limits, () => this.#open.delete(name))
     this.#open.set(name, { scope, server })
     return scope
   }

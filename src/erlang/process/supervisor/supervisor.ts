@@ -25,11 +25,54 @@ export interface ChildInfo {
  *
  * Behaves like OTP's `supervisor`. Children without an id behave as they do under Elixir's `DynamicSupervisor`.
  */
-export class Supervisor implements AsyncDisposable {
+export interface Supervisor extends AsyncDisposable {
+  readonly pid: Pid
+
+  /**
+   * Adds a child and starts it. Resolves when its `init` has finished. A child's `init` must not await this method: the
+   * supervisor is waiting for that `init`, so the two would deadlock.
+   *
+   * @throws ChildError `already_started`, `already_present`; OptionError; or the error thrown by its `init`, like
+   *   `node.start`. The child is not added in these cases.
+   */
+  startChild(child: ChildSpec): Promise<Pid>
+
+  /**
+   * Stops a child without restarting it, and resolves when it has exited. A non-temporary child with an id is kept, so
+   * that {@link Supervisor.restartChild} can start it again.
+   *
+   * @throws ChildError `not_found`
+   */
+  terminateChild(child: string | Atom | Pid): Promise<void>
+
+  /**
+   * Starts a child that is not running.
+   *
+   * @throws ChildError `not_found`, `running`, `restarting`; or the error thrown by its `init`
+   */
+  restartChild(id: string | Atom): Promise<Pid>
+
+  /** Removes a child that is not running. @throws ChildError `not_found`, `running`, `restarting` */
+  deleteChild(id: string | Atom): Promise<void>
+
+  /** Returns all children, most recently added first. */
+  whichChildren(): Promise<ChildInfo[]>
+
+  countChildren(): Promise<ChildCounts>
+
+  /**
+   * Stops the children in reverse start order, then the supervisor. Resolves when the supervisor has exited, regardless
+   * of the reason.
+   *
+   * @param reason default `shutdown`.
+   */
+  close(reason?: Term): Promise<void>
+}
+
+export class SupervisorImpl implements Supervisor {
   readonly #process: LocalServer
   readonly #outside: LocalProcess
 
-  /** Use `node.supervise` instead. */
   constructor(process: LocalServer, outside: LocalProcess) {
     this.#process = process
     this.#outside = outside
@@ -39,42 +82,22 @@ export class Supervisor implements AsyncDisposable {
     return this.#process.pid
   }
 
-  /**
-   * Adds a child and starts it. Resolves when its `init` has finished. A child's `init` must not await this method: the
-   * supervisor is waiting for that `init`, so the two would deadlock.
-   *
-   * @throws ChildError `already_started`, `already_present`; OptionError; or the error thrown by its `init`, like
-   *   `node.start`. The child is not added in these cases.
-   */
   startChild(child: ChildSpec): Promise<Pid> {
     return this.#runCommand(async (supervisor) => supervisor.start(resolveChild(child, supervisor.autoShutdown)))
   }
 
-  /**
-   * Stops a child without restarting it, and resolves when it has exited. A non-temporary child with an id is kept, so
-   * that {@link Supervisor.restartChild} can start it again.
-   *
-   * @throws ChildError `not_found`
-   */
   terminateChild(child: string | Atom | Pid): Promise<void> {
     return this.#runCommand((supervisor) => supervisor.end(child))
   }
 
-  /**
-   * Starts a child that is not running.
-   *
-   * @throws ChildError `not_found`, `running`, `restarting`; or the error thrown by its `init`
-   */
   restartChild(id: string | Atom): Promise<Pid> {
     return this.#runCommand((supervisor) => supervisor.restart(id))
   }
 
-  /** Removes a child that is not running. @throws ChildError `not_found`, `running`, `restarting` */
   deleteChild(id: string | Atom): Promise<void> {
     return this.#runCommand(async (supervisor) => supervisor.delete(id))
   }
 
-  /** Returns all children, most recently added first. */
   whichChildren(): Promise<ChildInfo[]> {
     return this.#runCommand(async ({ children }) => {
       return Array.from(children, ({ pid, restarting, spec: { id, type } }) => ({
@@ -90,12 +113,6 @@ export class Supervisor implements AsyncDisposable {
     return this.#runCommand(async ({ children }) => countChildren(children))
   }
 
-  /**
-   * Stops the children in reverse start order, then the supervisor. Resolves when the supervisor has exited, regardless
-   * of the reason.
-   *
-   * @param reason default `shutdown`.
-   */
   close(reason: Term = SHUTDOWN): Promise<void> {
     this.#process.stop(reason)
     return whenExited(this.#process)

@@ -5,6 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
+import { NODE_INTERNALS } from '../../../../src/base/node-argument.ts'
 import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../../src/elixir/client/index.ts'
 import { text } from '../../../../src/elixir/codegen/forms.ts'
 import { readModules } from '../../../../src/elixir/codegen/module-reader.ts'
@@ -79,7 +80,7 @@ function literal(value: unknown): string {
 }
 
 const nodeReturning = (result: Term) =>
-  ({ serviceHost: { selectors: { call: async () => result } } }) as unknown as ClientNode
+  ({ [NODE_INTERNALS]: { selectors: { call: async () => result } } }) as unknown as ClientNode
 
 /** Makes each recorded call through a generated client. Returns statements that compile if the results fit. */
 async function replay(context: string, file: string): Promise<string[]> {

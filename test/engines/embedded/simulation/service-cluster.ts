@@ -12,7 +12,8 @@ import {
 } from '../../../../src/store/services/call-processor.ts'
 import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
 import type { ServiceInstance } from '../../../../src/store/services/service.ts'
-import { ServiceState } from '../../../../src/store/services/service-state.ts'
+import type { ServiceState } from '../../../../src/store/services/service-state.ts'
+import { ServiceStateImpl } from '../../../../src/store/services/service-state.ts'
 import { type Role, ScheduledCluster } from './role-checker.ts'
 import { SimulatedClient } from './simulated-client.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
@@ -140,7 +141,7 @@ export abstract class ServiceCluster extends ScheduledCluster {
       lost: () => this.#stop(process, key),
     }
     const processor = new CallProcessor(host, table.read(PREFIX + HEAD)?.version ?? 'absent')
-    const state = new ServiceState(processor.draft, {}, () => processor.changed(), {
+    const state = new ServiceStateImpl(processor.draft, {}, () => processor.changed(), {
       prefix: PREFIX,
       full: () => undefined,
     })

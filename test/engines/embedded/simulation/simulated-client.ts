@@ -2,11 +2,13 @@ import { EventEmitter } from 'node:events'
 import { systemClock } from '../../../../src/base/clock.ts'
 import { Conditions } from '../../../../src/base/conditions.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'
+import { NODE_INTERNALS } from '../../../../src/base/node-argument.ts'
 import { Pid, type Term } from '../../../../src/erlang/term/index.ts'
 import type { PgScope } from '../../../../src/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
 import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
-import { ServiceClient } from '../../../../src/store/services/service-client.ts'
+import type { ServiceClient } from '../../../../src/store/services/service-client.ts'
+import { ServiceClientImpl } from '../../../../src/store/services/service-client.ts'
 
 /** The real {@link ServiceClient} on a node whose process group and messages the simulation controls. */
 export class SimulatedClient {
@@ -23,7 +25,7 @@ export class SimulatedClient {
   constructor(node: string, name: string, send: (instance: number, message: ServiceCallMessage) => void) {
     this.#name = name
     const process = { pid: pidFor(0), send: (to: Pid, message: ServiceCallMessage) => send(to.id, message) }
-    const serviceHost = {
+    const internals = {
       terms: {},
       limits: defaultLimits,
       closeFirst: () => {},
@@ -34,8 +36,8 @@ export class SimulatedClient {
     }
     const scope = Object.assign(this.#scope, { members: () => this.#members.map(pidFor) })
     this.scope = scope as unknown as PgScope
-    const host = { name: node, serviceHost, conditions: new Conditions(systemClock), pg: () => scope }
-    this.service = new ServiceClient(host as unknown as LocalNode, name)
+    const host = { name: node, [NODE_INTERNALS]: internals, conditions: new Conditions(systemClock), pg: () => scope }
+    this.service = new ServiceClientImpl(host as unknown as LocalNode, name)
   }
 
   get members(): readonly number[] {

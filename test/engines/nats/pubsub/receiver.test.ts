@@ -1,5 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { defaultLimits } from '../../../../src/base/limits.ts'
+import { NODE_INTERNALS } from '../../../../src/base/node-argument.ts'
 import { splitPacket } from '../../../../src/engines/nats/pubsub/fragments.ts'
 import { header, lengthPrefixed, MESSAGES_KIND, Subjects, stamp } from '../../../../src/engines/nats/pubsub/packet.ts'
 import { NatsReceiver, Sequences } from '../../../../src/engines/nats/pubsub/receiver.ts'
@@ -20,7 +21,7 @@ function setUp() {
   const events: string[] = []
   const context = {
     clock: new FakeClock(),
-    host: { name: 'a', serviceHost: { terms: {}, limits: defaultLimits } },
+    host: { name: 'a', [NODE_INTERNALS]: { terms: {}, limits: defaultLimits } },
     terms: {},
     hasSubscribers: (topic: string) => topic === 'room',
     deliver: ({ message }: { message: unknown }) => events.push(`${message}`),

@@ -1,4 +1,5 @@
-import { Global } from '../../../../src/erlang/kernel/global/global.ts'
+import type { Global } from '../../../../src/erlang/kernel/global/global.ts'
+import { GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
 import {
   comparePids,
   EXACT,
@@ -67,7 +68,7 @@ export class GlobalNode {
       exposed: this.exposed,
       rpc: { call } as unknown as Rpc,
     })
-    this.global = new Global(this.service)
+    this.global = new GlobalImpl(this.service)
   }
 
   /** Creates a peer that can be connected. It is a Tsunagi node unless its name starts with `beam`. */

@@ -1,5 +1,6 @@
 import { silentLogger } from '../../../../src/base/logger.ts'
-import { Global } from '../../../../src/erlang/kernel/global/global.ts'
+import type { Global } from '../../../../src/erlang/kernel/global/global.ts'
+import { GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
 import { NameServer } from '../../../../src/erlang/kernel/global/name-server.ts'
 import { ExposedRegistry } from '../../../../src/erlang/kernel/rpc/exposed.ts'
 import type { Rpc } from '../../../../src/erlang/kernel/rpc/rpc.ts'
@@ -55,7 +56,7 @@ export class SimulatedNode {
     const call = (node: string, module: string, fn: string, args: readonly Term[] = []): Promise<Term> =>
       this.#call(atom(node), module, fn, args)
     this.service = new NameServer(host, { exposed: this.#exposed, rpc: { call } as unknown as Rpc })
-    this.global = new Global(this.service)
+    this.global = new GlobalImpl(this.service)
   }
 
   get connected(): number {

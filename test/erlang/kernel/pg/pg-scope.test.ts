@@ -1,7 +1,9 @@
 /** @module-tag long */
+
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { PgEvent } from '../../../../src/erlang/kernel/pg/groups.ts'
-import { PgScope } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
+import type { PgScope } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
+import { PgScopeImpl } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
 import type { ScopeServer } from '../../../../src/erlang/kernel/pg/scope-server.ts'
 import { DFLAG, ourFlags } from '../../../../src/erlang/link/flags.ts'
 import { atom, Float, ImproperList, mapGet, Pid, type Term, tuple } from '../../../../src/erlang/term/index.ts'
@@ -60,7 +62,7 @@ describe('a scope', () => {
 
   it('survives a peer that was in more groups than a call can have arguments', () => {
     const server = { closed: false } as unknown as ScopeServer
-    const scope = new PgScope('pg', server, () => {})
+    const scope = new PgScopeImpl('pg', server, () => {})
     let heard = 0
     scope.on('leave', () => heard++)
     server.events.changed(new Array<PgEvent>(500_000).fill({ type: 'leave', group: 'g', pids: [] }))
