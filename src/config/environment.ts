@@ -1,6 +1,5 @@
 import { parseBooleanFlag, withoutUndefined } from '../base/options.ts'
-import type { StartOptions } from '../start/start-options.ts'
-import { checkStartOptions } from '../start/start-options.ts'
+import { checkStartOptions, type StartOptions } from '../start/start-options.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { mergeListen, parseListenAddress } from './listen-address.ts'
 

@@ -44,8 +44,7 @@ import { type RetainedStamp, RetainedValues, type RetainOptions } from './retain
 import type { MessageStream } from './stream.ts'
 import { SchemaGate, type Subscription, SubscriptionImpl } from './subscription.ts'
 import { SubscriptionFactory } from './subscription-factory.ts'
-import type { Topic } from './topic.ts'
-import { TopicImpl } from './topic.ts'
+import { type Topic, TopicImpl } from './topic.ts'
 
 export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
   readonly name: string

@@ -2,8 +2,7 @@ import type { Limits } from '../base/limits.ts'
 import { AsyncQueue } from '../base/queue.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { Delivery, Overflow, SharedMessage } from './delivery.ts'
-import type { Subscription, SubscriptionSettings } from './subscription.ts'
-import { SubscriptionImpl } from './subscription.ts'
+import { type Subscription, SubscriptionImpl, type SubscriptionSettings } from './subscription.ts'
 
 /** The capacity of a stream that has an `overflow` policy. */
 const DEFAULT_CAPACITY = 1024

@@ -37,8 +37,7 @@ import {
   rejectLocalReadArgument,
 } from './read-options.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
-import type { StoreWatch, WatchOptions } from './store-watch.ts'
-import { StoreWatchImpl } from './store-watch.ts'
+import { type StoreWatch, StoreWatchImpl, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
 import type { Values } from './values.ts'
 import {

@@ -9,8 +9,7 @@ import {
   t,
   toElixir,
 } from '../../../src/elixir/client/index.ts'
-import type { ModuleApi, Shape } from '../../../src/elixir/codegen/shape.ts'
-import { TERM } from '../../../src/elixir/codegen/shape.ts'
+import { type ModuleApi, type Shape, TERM } from '../../../src/elixir/codegen/shape.ts'
 import { summarize } from '../../../src/elixir/codegen/summary.ts'
 import { print, type Term } from '../../../src/erlang/term/index.ts'
 

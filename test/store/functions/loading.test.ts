@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest'
-import { FunctionsImpl } from '../../../src/store/functions/functions.ts'
 import { startNodeProcess } from '../../support/child.ts'
 
 const src = new URL('../../../src/', import.meta.url)
@@ -15,7 +14,7 @@ const program = `
     }
   \`))
   await import('${new URL('index.ts', src)}')
-  const { Functions } = await import('${new URL('store/functions/functions.ts', src)}')
+  const { FunctionsImpl } = await import('${new URL('store/functions/functions.ts', src)}')
   const clock = { now: () => 0, after: () => ({ cancel() {} }) }
   const functions = new FunctionsImpl({ from: [] }, { self: 'a@host', clock, limits: { functionBytes: 1000 } })
   functions.attach({

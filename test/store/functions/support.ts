@@ -7,8 +7,7 @@ import { StoreError } from '../../../src/store/engine/store-error.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import type { FunctionError } from '../../../src/store/functions/definition.ts'
 import type { FunctionOptions } from '../../../src/store/functions/function-library.ts'
-import type { Functions } from '../../../src/store/functions/functions.ts'
-import { FunctionsImpl } from '../../../src/store/functions/functions.ts'
+import { type Functions, FunctionsImpl } from '../../../src/store/functions/functions.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 /** Returns the error that a function throws or rejects with. */

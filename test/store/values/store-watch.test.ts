@@ -5,8 +5,7 @@ import { type Deferred, deferred } from '../../../src/base/wait.ts'
 import type { Change, Entry } from '../../../src/store/engine/engine.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import type { StoreCore } from '../../../src/store/values/store-core.ts'
-import type { StoreWatch, WatchScope } from '../../../src/store/values/store-watch.ts'
-import { StoreWatchImpl } from '../../../src/store/values/store-watch.ts'
+import { type StoreWatch, StoreWatchImpl, type WatchScope } from '../../../src/store/values/store-watch.ts'
 
 /** A table in which `dropped` is a value that this node has to fetch. The test ends each fetch. */
 function watchedTable() {

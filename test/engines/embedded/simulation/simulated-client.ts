@@ -7,8 +7,7 @@ import { Pid, type Term } from '../../../../src/erlang/term/index.ts'
 import type { PgScope } from '../../../../src/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
 import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
-import type { ServiceClient } from '../../../../src/store/services/service-client.ts'
-import { ServiceClientImpl } from '../../../../src/store/services/service-client.ts'
+import { type ServiceClient, ServiceClientImpl } from '../../../../src/store/services/service-client.ts'
 
 /** The real {@link ServiceClient} on a node whose process group and messages the simulation controls. */
 export class SimulatedClient {

@@ -1,5 +1,4 @@
-import type { Global } from '../../../../src/erlang/kernel/global/global.ts'
-import { GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
+import { type Global, GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
 import {
   comparePids,
   EXACT,

@@ -1,6 +1,5 @@
 import { silentLogger } from '../../../../src/base/logger.ts'
-import type { Global } from '../../../../src/erlang/kernel/global/global.ts'
-import { GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
+import { type Global, GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
 import { NameServer } from '../../../../src/erlang/kernel/global/name-server.ts'
 import { ExposedRegistry } from '../../../../src/erlang/kernel/rpc/exposed.ts'
 import type { Rpc } from '../../../../src/erlang/kernel/rpc/rpc.ts'

@@ -2,8 +2,7 @@
 
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { PgEvent } from '../../../../src/erlang/kernel/pg/groups.ts'
-import type { PgScope } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
-import { PgScopeImpl } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
+import { type PgScope, PgScopeImpl } from '../../../../src/erlang/kernel/pg/pg-scope.ts'
 import type { ScopeServer } from '../../../../src/erlang/kernel/pg/scope-server.ts'
 import { DFLAG, ourFlags } from '../../../../src/erlang/link/flags.ts'
 import { atom, Float, ImproperList, mapGet, Pid, type Term, tuple } from '../../../../src/erlang/term/index.ts'
