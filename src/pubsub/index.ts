@@ -29,7 +29,7 @@ export type {
 export type { PresenceEvents, PresenceMismatch, PresenceRefusal, PresenceWatch } from './presence/presence-reports.ts'
 export type { Meta, PresenceDiff, Present } from './presence/present.ts'
 export type { RefusalCause } from './presence/tracker.ts'
-export type { PubSub } from './pubsub.ts'
+export type { PubSub, Topic } from './pubsub.ts'
 export type {
   BroadcastOptions,
   CallbackOptions,
@@ -42,4 +42,3 @@ export type { Dropped, PubSubEvent, PubSubEvents, PubSubStats } from './pubsub-r
 export type { RetainOptions } from './retained.ts'
 export type { MessageStream } from './stream.ts'
 export { MessageError, type Subscription } from './subscription.ts'
-export type { Topic } from './topic.ts'

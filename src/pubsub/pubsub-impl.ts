@@ -27,7 +27,7 @@ import { type ExcludeFilter, LocalDelivery, Subscribers, type TopicCount } from 
 import { OutgoingMessages } from './outgoing-messages.ts'
 import { type Presence, Presences } from './presence/presence.ts'
 import type { PresenceOptions } from './presence/presence-options.ts'
-import type { PubSub } from './pubsub.ts'
+import type { PubSub, Topic } from './pubsub.ts'
 import {
   type BroadcastOptions,
   type CallbackOptions,
@@ -44,7 +44,7 @@ import { type RetainedStamp, RetainedValues, type RetainOptions } from './retain
 import type { MessageStream } from './stream.ts'
 import { SchemaGate, type Subscription, SubscriptionImpl } from './subscription.ts'
 import { SubscriptionFactory } from './subscription-factory.ts'
-import { type Topic, TopicImpl } from './topic.ts'
+import { TopicImpl } from './topic.ts'
 
 export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
   readonly name: string

@@ -11,7 +11,6 @@ import type { BroadcastOptions, CallbackOptions, ProcessOptions, StreamOptions }
 import type { PubSubEvent, PubSubEvents, PubSubStats } from './pubsub-reports.ts'
 import type { MessageStream } from './stream.ts'
 import type { Subscription } from './subscription.ts'
-import type { Topic } from './topic.ts'
 
 /**
  * Topics that the nodes of a cluster share. Created by `node.pubsub`.
@@ -154,4 +153,34 @@ export interface PubSub extends EventEmitter<PubSubEvents>, AsyncDisposable {
 
   /** Closes all subscriptions and presences, then the engine. Idempotent. */
   close(): Promise<void>
+}
+
+/** Options for a typed topic, which cannot be a pattern. */
+export type Plain<Options> = Omit<Options, 'pattern'>
+
+/**
+ * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
+ * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
+ */
+export interface Topic<T = Term, Input = never> {
+  readonly name: string
+
+  /** Like {@link PubSub.subscribe}. */
+  subscribe(options: Plain<CallbackOptions<T>> | Plain<ProcessOptions>): Subscription
+  subscribe(options?: Plain<StreamOptions>): MessageStream<T>
+
+  /** Like {@link PubSub.broadcast}. */
+  broadcast(message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.broadcastFrom}. */
+  broadcastFrom(from: Subscription | Pid, message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.localBroadcast}. */
+  localBroadcast(message: T | Input, options?: BroadcastOptions): void
+
+  /** Like {@link PubSub.directBroadcast}. */
+  directBroadcast(node: string, message: T | Input, options?: BroadcastOptions): boolean
+
+  /** Like {@link PubSub.count}. */
+  count(options?: WaitOptions): Promise<Map<string, number>>
 }

@@ -1,40 +1,10 @@
 import { inspect } from 'node:util'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Pid, Term } from '../erlang/term/index.ts'
-import type { PubSub } from './pubsub.ts'
+import type { Plain, PubSub, Topic } from './pubsub.ts'
 import type { BroadcastOptions, CallbackOptions, ProcessOptions, StreamOptions } from './pubsub-options.ts'
 import type { MessageStream } from './stream.ts'
 import type { Subscription } from './subscription.ts'
-
-/** Options for a typed topic, which cannot be a pattern. */
-type Plain<Options> = Omit<Options, 'pattern'>
-
-/**
- * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
- * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
- */
-export interface Topic<T = Term, Input = never> {
-  readonly name: string
-
-  /** Like {@link PubSub.subscribe}. */
-  subscribe(options: Plain<CallbackOptions<T>> | Plain<ProcessOptions>): Subscription
-  subscribe(options?: Plain<StreamOptions>): MessageStream<T>
-
-  /** Like {@link PubSub.broadcast}. */
-  broadcast(message: T | Input, options?: BroadcastOptions): boolean
-
-  /** Like {@link PubSub.broadcastFrom}. */
-  broadcastFrom(from: Subscription | Pid, message: T | Input, options?: BroadcastOptions): boolean
-
-  /** Like {@link PubSub.localBroadcast}. */
-  localBroadcast(message: T | Input, options?: BroadcastOptions): void
-
-  /** Like {@link PubSub.directBroadcast}. */
-  directBroadcast(node: string, message: T | Input, options?: BroadcastOptions): boolean
-
-  /** Like {@link PubSub.count}. */
-  count(options?: WaitOptions): Promise<Map<string, number>>
-}
 
 export class TopicImpl<T = Term, Input = never> implements Topic<T, Input> {
   readonly name: string

@@ -1,7 +1,7 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { HostLock, hasSurvived } from '../../../src/actors/host/host-lock.ts'
-import { StoreInternals } from '../../../src/store/store-impl.ts'
+import type { StoreInternals } from '../../../src/store/store-impl.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 /** A host lock in a store that grants each request at once. */
