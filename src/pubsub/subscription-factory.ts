@@ -98,15 +98,17 @@ export class SubscriptionFactory {
   }
 
   #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): SubscriptionImpl {
+    // An option of another kind of subscription counts as missing if it is undefined.
+    const unset = ['capacity', 'overflow', 'onMessage', 'to'].filter((name) => Reflect.get(options, name) === undefined)
     if ('onMessage' in options && options.onMessage !== undefined) {
-      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'onMessage'])
+      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'onMessage', ...unset])
       const subscription = new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
       this.#reports.subscribers.subscribed(subscription)
       return subscription
     }
 
     if ('to' in options && options.to !== undefined) {
-      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'to'])
+      rejectUnknownOptions(options, [...COMMON_OPTIONS, 'to', ...unset])
       const { to } = options
       if (to instanceof Pid && to.node === this.#host.name) {
         return new ProcessSubscription(settings, to, internalsOf(this.#host))

@@ -334,6 +334,15 @@ describe('a subscription that is read', () => {
     expect(pubsub.stats.subscriptions).toBe(0)
   })
 
+  it('ignores the options of another kind of subscription only if they are undefined', () => {
+    const got: Term[] = []
+    const options = { onMessage: (message: Term) => got.push(message), capacity: undefined, to: undefined }
+    pubsub.subscribe('t', { ...options, overflow: undefined } as typeof options)
+    pubsub.broadcast('t', 1)
+    expect(got).toEqual([1])
+    expect(() => pubsub.subscribe('t', { ...options, overflow: 'close' } as typeof options)).toThrow('overflow')
+  })
+
   it('drops the newest message, the oldest, or closes when its buffer is full', async () => {
     const lost = losses()
     const newest = pubsub.subscribe('t', { capacity: 3, overflow: 'drop-newest' })
