@@ -1,6 +1,7 @@
 // Elixir's calendar types. Only a DateTime is an instant, so only a DateTime becomes a JavaScript Date. The others are
 // ISO 8601 strings, which no time zone can shift.
 import { types } from 'node:util'
+import { oneOf } from '../../base/options.ts'
 import { atom } from '../../erlang/term/atom.ts'
 import { isTuple, type Term, tuple } from '../../erlang/term/term.ts'
 import { findOrigin, remember } from './origin.ts'
@@ -41,6 +42,10 @@ export function detectPrecision(term: Term): Precision | undefined {
   const microsecond = field(term, 'microsecond')
   if (!isTuple(microsecond)) return undefined
   return microsecond[1] === 0 ? 'second' : microsecond[1] === 6 ? 'microsecond' : undefined
+}
+
+function checkPrecision(precision: unknown): void {
+  if (precision !== undefined) oneOf('second', 'microsecond')(precision, 'precision')
 }
 
 function withPrecision(microseconds: number, digits: number, precision: Precision | undefined): Term {
@@ -108,11 +113,13 @@ export const date: Type = isoString('Elixir.Date', DAY_FIELDS, '2026-05-17', par
 
 /** `Time.t()`: a string such as `'09:30:00'`. By default, the string determines the precision. */
 export function time(precision?: Precision): Type {
+  checkPrecision(precision)
   return isoString('Elixir.Time', CLOCK_FIELDS, '09:30:00', (text) => parseClock(text, precision), formatClock)
 }
 
 /** `NaiveDateTime.t()`: a string such as `'2026-05-17T09:30:00'`. By default, the string determines the precision. */
 export function naiveDateTime(precision?: Precision): Type {
+  checkPrecision(precision)
   return isoString(
     'Elixir.NaiveDateTime',
     [...DAY_FIELDS, ...CLOCK_FIELDS],
@@ -168,6 +175,7 @@ export function formatInstant(value: Date): string {
  * received one keeps its time zone and precision.
  */
 export function dateTime(precision?: Precision): Type {
+  checkPrecision(precision)
   const type: Type = defineType<Date, Term>({
     expected: 'a valid Date',
     accepts: (value) => types.isDate(value) && !Number.isNaN(value.getTime()),

@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, Tuple } from '../../erlang/term/term.ts'
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { lacksDefaults, needsDefaults } from './defaults.ts'
-import { findOrigin, remember, structName } from './origin.ts'
+import { findOrigin, remember, secretsOf, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
 import { canDecode, type Decode, defineType, type Part, type Type, term } from './type.ts'
 
@@ -17,9 +17,12 @@ export function isBareObject(value: unknown): value is Readonly<Record<string, u
   return isPlainObject(value) && structName(value) === undefined
 }
 
-/** An object's properties. Those that are `undefined` are treated as missing. */
+/** An object's properties, and the redacted fields that the program has assigned. Those that are `undefined` are left out. */
 export function definedEntries(value: object): [string, unknown][] {
-  return Object.entries(value).filter(([, item]) => item !== undefined)
+  const properties = Object.entries(value)
+  for (const [name, secret] of secretsOf(value))
+    if (secret.isAssigned && !properties.some(([it]) => it === name)) properties.push([name, secret.value])
+  return properties.filter(([, item]) => item !== undefined)
 }
 
 /** `[item]`: an array. */

@@ -68,7 +68,7 @@ function inferFromValue(value: unknown): Type | undefined {
   if (typeof value === 'number') return number
   if (typeof value !== 'object') return undefined
   if (isArray(value)) return anyList
-  if (isPlainObject(value)) return anyResult.accepts(value) ? anyResult : anyObject
+  if (isPlainObject(value)) return anyObject
   if (isMap(value)) return anyMap
   if (types.isDate(value)) return anyDateTime
   return [anySet, uri, exception].find((type) => type.accepts(value))
@@ -191,7 +191,12 @@ export class ValueEncoder implements Encoding {
     if (module !== undefined) return knownStruct(module)
 
     const previous = replaced === undefined ? undefined : inferFromTerm(replaced)
-    return previous?.accepts(value) ? previous : inferFromValue(value)
+    if (previous?.accepts(value)) return previous
+    if (!anyResult.accepts(value)) return inferFromValue(value)
+    throw this.error(
+      'no type says whether this object with an `ok` key is a result tuple or a map. Wrap it in ' +
+        'toElixir(value, t.result()) for a tuple, toElixir(value, t.object()) for atom keys, or params() for string keys',
+    )
   }
 
   #unconverted(value: unknown): Term {

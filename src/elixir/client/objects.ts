@@ -1,17 +1,19 @@
 // Keyword lists and maps with atom keys. Like structs, both are objects with camelCase properties.
 
 import { getOrAdd } from '../../base/maps.ts'
+import { listOf, string } from '../../base/options.ts'
 import { atom, atomName } from '../../erlang/term/atom.ts'
 import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { keyFor, optionAliases, propertyNames, toCamelCase } from './names.ts'
-import { moduleOf, remember } from './origin.ts'
+import { findOrigin, moduleOf, remember } from './origin.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
 import {
   term as anyTerm,
   canDecode,
+  checkType,
   type Decode,
   defineType,
   type Encoding,
@@ -29,9 +31,9 @@ export class FieldConverter {
   readonly isClosed: boolean
 
   constructor(fields: Fields | undefined, rest?: Type) {
-    this.#types = new Map(Object.entries(fields ?? {}))
+    this.#types = new Map(Object.entries(fields ?? {}).map(([key, it]) => [key, checkType(it, `fields.${key}`)]))
     this.#declaredNames = propertyNames([...this.#types.keys()])
-    this.#rest = rest
+    this.#rest = rest === undefined ? undefined : checkType(rest, 'rest')
     this.isClosed = fields !== undefined && rest === undefined
   }
 
@@ -137,15 +139,24 @@ export function object(fields?: Fields, rest?: Type): Type {
 }
 
 /**
- * An {@link object} that always has these keys. It is converted like `type`, and a result without one causes a warning.
+ * An {@link object} that always has these keys. An argument without one is rejected, and a result causes a warning.
  *
  * @param keys Elixir names, such as `page_size`
  */
 export function required(type: Type, keys: readonly string[]): Type {
+  listOf(string, 'an array of field names')(keys, 'keys')
   const missing = (term: Term): Part[] => missingParts(keys, atomFields(term) ?? NO_FIELDS)
   return {
     ...type,
     parts: (term) => type.parts?.(term)?.concat(missing(term)),
+    encode(value, encoding, original) {
+      const term = type.encode(value, encoding, original)
+      // A struct gets its defaults later, and a received map can go back without a key that it never had.
+      const excused = findOrigin(value) === undefined ? [] : missing(original).map(([step]) => step)
+      const lost = isBareMap(term) ? missing(term).find(([step]) => !excused.includes(step)) : undefined
+      if (lost !== undefined) throw encoding.error(`the required key ${lost[0].slice(1)} is missing`)
+      return term
+    },
     decode(term, decode) {
       if (decode.onSuspect && missing(term).length > 0) decode.onSuspect()
       return type.decode(term, decode)

@@ -1,23 +1,42 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
-import { noteRecord, ORIGIN, type RecordMeta, recordMeta } from '../../erlang/term/ecto-records.ts'
+import { noteRecord, ORIGIN, origins, type RecordMeta, recordMeta } from '../../erlang/term/ecto-records.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { readMeta } from './record-meta.ts'
 import { structModule } from './terms.ts'
 import type { Type } from './type.ts'
 
+/** The current value of a redacted field. */
+export interface Secret {
+  /** The field's Elixir name. */
+  readonly key: string
+  readonly value: unknown
+  readonly isAssigned?: boolean
+}
+
+/** A struct's redacted fields by property name. A spread skips such properties, so the origin holds their values. */
+export type Secrets = ReadonlyMap<string, Secret>
+
+/** Describes a struct's fields for its copies. */
+type Outliner = (secrets: Secrets) => string
+
+const NO_SECRETS: Secrets = new Map()
+
 /** The term that a value was made from. Its fields are private, so that logging the value does not reveal them. */
 export class ValueOrigin {
   readonly #term: Term
   readonly #type: Type
   readonly #meta: RecordMeta | undefined
+  readonly #outliner: Outliner | undefined
+  readonly #secrets: Secrets
   /** Computed when the first copy is made. */
-  #outline: string | (() => string) | undefined
+  #outline: string | undefined
 
-  constructor(term: Term, type: Type, meta?: RecordMeta, outline?: () => string) {
-    this.#outline = outline
+  constructor(term: Term, type: Type, meta?: RecordMeta, outliner?: Outliner, secrets = NO_SECRETS) {
+    this.#outliner = outliner
+    this.#secrets = secrets
     this.#meta = meta
     this.#term = term
     this.#type = type
@@ -37,8 +56,19 @@ export class ValueOrigin {
   }
 
   get outline(): string | undefined {
-    if (typeof this.#outline === 'function') this.#outline = this.#outline()
+    this.#outline ??= this.#outliner?.(this.#secrets)
     return this.#outline
+  }
+
+  /** A method, because `inspect` can be told to call getters. */
+  secrets(): Secrets {
+    return this.#secrets
+  }
+
+  /** Returns a new origin, because earlier spreads of the struct share this one. */
+  withSecret(name: string, secret: Secret): ValueOrigin {
+    const secrets = new Map(this.#secrets).set(name, secret)
+    return new ValueOrigin(this.#term, this.#type, this.#meta, this.#outliner, secrets)
   }
 
   /** Deep clones, such as lodash's, share an object with an unknown tag. A clone would lack the private fields. */
@@ -51,9 +81,7 @@ export class ValueOrigin {
   }
 }
 
-const origins = new WeakMap<object, ValueOrigin>()
-
-/** Records the origin of a value without changing the value. A copy of the value has no origin. */
+/** Records the origin of a value without changing the value. Of its copies, only a local message has that origin too. */
 export function remember<Value extends object>(value: Value, term: Term, type: Type): Value {
   origins.set(value, new ValueOrigin(term, type))
   return value
@@ -62,23 +90,44 @@ export function remember<Value extends object>(value: Value, term: Term, type: T
 /**
  * Records the origin of a struct in a symbol property, which survives `{ ...struct }` but not `JSON.stringify`.
  *
- * @param outline describes the fields for copies. Without it, a copy is an ordinary object.
+ * @param outliner describes the fields for copies. Without it, a copy is an ordinary object.
+ * @param secrets the properties to hide
  */
 export function rememberStruct<Value extends object>(
   value: Value,
   term: Term,
   type: Type,
-  outline?: () => string,
+  outliner?: Outliner,
+  secrets = NO_SECRETS,
 ): Value {
-  const meta = outline && (readMeta(term) ?? ([`%${structModule(term)}`, 'nil', 'nil', 'nil'] as const))
+  const meta = outliner && (readMeta(term) ?? ([`%${structModule(term)}`, 'nil', 'nil', 'nil'] as const))
   if (meta !== undefined) noteRecord(meta)
-  return Object.assign(value, { [ORIGIN]: new ValueOrigin(term, type, meta, outline) })
+  for (const [name, { key }] of secrets) {
+    Object.defineProperty(value, name, {
+      enumerable: false,
+      get() {
+        return secretsOf(this).get(name)?.value
+      },
+      set(assigned: unknown) {
+        const origin = findOrigin(this)
+        // `Object.assign(struct, copy)` turns the struct into a copy, which has only ordinary properties.
+        if (origin === undefined)
+          Object.defineProperty(this, name, { value: assigned, enumerable: true, writable: true })
+        else this[ORIGIN] = origin.withSecret(name, { key, value: assigned, isAssigned: true })
+      },
+    })
+  }
+  return Object.assign(value, { [ORIGIN]: new ValueOrigin(term, type, meta, outliner, secrets) })
+}
+
+export function secretsOf(value: object): Secrets {
+  return findOrigin(value)?.secrets() ?? NO_SECRETS
 }
 
 export function findOrigin(value: unknown): ValueOrigin | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  const origin = (value as { [ORIGIN]?: unknown })[ORIGIN]
-  return origin instanceof ValueOrigin ? origin : origins.get(value)
+  const origin = (value as { [ORIGIN]?: unknown })[ORIGIN] ?? origins.get(value)
+  return origin instanceof ValueOrigin ? origin : undefined
 }
 
 /** Like {@link structName}, as atom text. */

@@ -22,7 +22,7 @@
 import { types } from 'node:util'
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { copiedFields, recordOutline } from '../../erlang/term/ecto-records.ts'
+import { origins, recordOutline } from '../../erlang/term/ecto-records.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { entries, Float, isList, isMapLike, isTuple, type Term, Tuple, tuple } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
@@ -31,7 +31,7 @@ import { definedEntries, isArray, isBareObject } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { needsDefaults } from './defaults.ts'
 import { keyFor, propertyNames, toCamelCase } from './names.ts'
-import { findOrigin, moduleOf, remember } from './origin.ts'
+import { findOrigin, moduleOf, remember, type Secrets } from './origin.ts'
 import { float } from './scalars.ts'
 import { atomFields, atomMap, field, isBareMap, isInteger, isNotLoaded, structModule, structTerm } from './terms.ts'
 import type { Encoding, Type } from './type.ts'
@@ -57,9 +57,11 @@ const STRING_STRUCTS = new Map<string, readonly [type: Type, sample: string]>([
 ])
 
 /** The outline of a struct with these fields, as JSON. */
-export function outlineStruct(fields: ReadonlyMap<string, Term>, redacted: ReadonlySet<string> | undefined): string {
+export function outlineStruct(fields: ReadonlyMap<string, Term>, secrets: Secrets): string {
+  const redacted = new Map(Array.from(secrets.values(), ({ key, value }) => [key, value]))
   const outlines = Array.from(fields, ([key, term]) => {
-    if (redacted?.has(key) && term !== null) return [key, 'redacted']
+    if (redacted.get(key) === null) return [key, 'n']
+    if (redacted.has(key) && (redacted.get(key) ?? term) !== null) return [key, 'redacted']
     if (isNotLoaded(term)) return [key, atomName(field(term, '__cardinality__'))]
     const hints = hintsFor(term)
     return [key, hints.length === 0 ? outlineOf(term) : ['hints', outlineOf(term), ...hints]]
@@ -382,8 +384,9 @@ export class RestoredField {
 
 /** Gives a value from a copy's field the origin that it has in the original. Any other value is returned as it is. */
 export function withOrigin(value: unknown, encoding: Encoding): unknown {
-  const [json, name = ''] = copiedFields.get(value as object) ?? []
-  if (json === undefined || moduleOf(value) !== undefined) return value
+  const noted = origins.get(value as object)
+  if (!Array.isArray(noted) || moduleOf(value) !== undefined) return value
+  const [json, name] = noted as [string, string]
   const outlines: Record<string, Outline> = JSON.parse(json)
   const outline = outlines[keyFor(name, propertyNames(Object.keys(outlines)))]
   if (outline === undefined) return value

@@ -10,7 +10,7 @@ import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, RestoredField } from './outline.ts'
 import { atom, string } from './scalars.ts'
 import { present } from './terms.ts'
-import { defineType, type Encoding, type Type, term } from './type.ts'
+import { checkType, defineType, type Encoding, type Type, term } from './type.ts'
 import { union } from './unions.ts'
 
 /** The value that `Ecto.Changeset.cast/4` takes for a field. Dates and times can be a `Date` or a string. */
@@ -142,7 +142,7 @@ function forSchema(schema: Type): Type {
  *   keep their case. Without it, a client rejects camelCase keys.
  */
 export function params(schema?: Type): Type {
-  const content = schema === undefined ? anyParams : forSchema(schema)
+  const content = schema === undefined ? anyParams : forSchema(checkType(schema, 'schema'))
   return defineType({
     ...content,
     expected: 'an object or a Map',

@@ -1,11 +1,13 @@
 // Structs: objects with camelCase properties that remember their origin.
 import { getOrAdd } from '../../base/maps.ts'
+import { listOf, resolveOptions, string } from '../../base/options.ts'
 import { redactedFields } from '../../erlang/term/redaction.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
-import { moduleAlias, moduleAtomText, propertyNames, toCamelCase } from './names.ts'
+import { definedEntries } from './collections.ts'
+import { moduleAlias, moduleAtomText, toCamelCase } from './names.ts'
 import { FieldConverter, missingParts } from './objects.ts'
-import { moduleOf, rememberStruct } from './origin.ts'
+import { moduleOf, rememberStruct, type Secret, secretsOf } from './origin.ts'
 import { outlineStruct } from './outline.ts'
 import { integer } from './scalars.ts'
 import { StructEncoder } from './struct-encoder.ts'
@@ -18,6 +20,8 @@ export interface StructOptions {
   readonly redact?: readonly string[] | undefined
 }
 
+const RULES = { redact: [listOf(string, 'an array of field names'), []] } as const
+
 const declaredStructs = new Map<string, Type>()
 
 /**
@@ -27,13 +31,13 @@ const declaredStructs = new Map<string, Type>()
  * @example
  * t.struct('MyApp.User', { email: t.string, inserted_at: t.dateTime('second') })
  */
-export function struct(name: string, fields?: Fields, { redact = [] }: StructOptions = {}): Type {
+export function struct(name: string, fields?: Fields, options: StructOptions = {}): Type {
+  const { redact } = resolveOptions(options, 'an object such as { redact }', RULES)
   const module = moduleAtomText(name)
   const converter = new FieldConverter(fields)
   // The fields that `dataFields` hides are not checked.
   const keys = Object.keys(fields ?? {}).filter((key) => !key.startsWith('__'))
   for (const key of redact) getOrAdd(redactedFields, module, () => new Set<string>()).add(key)
-  const redactedNames = (): string[] => [...propertyNames([...(redactedFields.get(module) ?? [])]).keys()]
 
   const type: Type = defineType<Readonly<Record<string, unknown>>, Term>({
     expected: `a %${moduleAlias(module)}{}`,
@@ -44,8 +48,8 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
       return received && [...converter.parts(received), ...missingParts(keys, received)]
     },
     encode(value, encoding, original) {
-      const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
-      const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
+      const secrets = Array.from(secretsOf(value), ([it, secret]): [string, unknown] => [it, secret.value])
+      const properties = [...new Map([...secrets, ...definedEntries(value)])].filter(([, it]) => it !== undefined)
       return new StructEncoder(module, converter, encoding).encode(value, properties, original)
     },
     decode(term, decode) {
@@ -53,8 +57,11 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
       if (keys.some((key) => !received.has(key))) decode.onSuspect?.()
       const loaded = [...received].filter(([, it]) => !isNotLoaded(it))
       const value = converter.decode(new Map(loaded), decode)
-      for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
-      return rememberStruct(value, term, type, () => outlineStruct(dataFields(term), redactedFields.get(module)))
+      const redacted = redactedFields.get(module)
+      const secrets = new Map<string, Secret>()
+      for (const [it, key] of redacted ? converter.names(received) : [])
+        if (it in value && (redacted?.has(key) || redacted?.has(it))) secrets.set(it, { key, value: value[it] })
+      return rememberStruct(value, term, type, (current) => outlineStruct(dataFields(term), current), secrets)
     },
     fields: () => fields,
   })

@@ -1,3 +1,4 @@
+import { instance } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/term.ts'
 
 /**
@@ -81,6 +82,11 @@ export function defineType<Value, Form extends Term>(type: {
   fields?(): Fields | undefined
 }): Type {
   return type
+}
+
+/** Refuses anything else in place of a type, such as options, or `t.dateTime` without its parentheses. */
+export function checkType(value: unknown, option: string): Type {
+  return instance(value, option, 'a type, such as t.string', (it) => typeof (it as Type).accepts === 'function')
 }
 
 /** Whether a type's `decode` can convert a term. */

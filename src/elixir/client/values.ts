@@ -1,6 +1,6 @@
 // Shorthands for the terms that a JavaScript value alone does not determine. They work in a client's calls, in
 // `node.rpc` and in messages.
-import { oneOf, rejectUnknownOptions, string } from '../../base/options.ts'
+import { rejectUnknownOptions, string } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import type { Precision } from './calendar.ts'
 import { toElixir, ValueEncoder } from './convert.ts'
@@ -11,9 +11,6 @@ import { copiedMeta } from './record-meta.ts'
 import { structParams } from './struct-params.ts'
 import { knownStruct } from './structs.ts'
 import * as t from './t.ts'
-
-const checkPrecision = (precision: Precision | undefined): Precision | undefined =>
-  precision === undefined ? undefined : oneOf('second', 'microsecond')(precision, 'precision')
 
 /** A keyword list: `keyword({ pageSize: 10 })` is `[page_size: 10]`. Properties that are `undefined` are left out. */
 export function keyword(options: object): Term {
@@ -47,17 +44,17 @@ export function date(value: string): Term {
 
 /** A `Time`: `time('09:30:00')`. */
 export function time(value: string, precision?: Precision): Term {
-  return toElixir(value, t.time(checkPrecision(precision)))
+  return toElixir(value, t.time(precision))
 }
 
 /** A `NaiveDateTime`: `naiveDateTime('2026-05-17T09:30:00')`. */
 export function naiveDateTime(value: string, precision?: Precision): Term {
-  return toElixir(value, t.naiveDateTime(checkPrecision(precision)))
+  return toElixir(value, t.naiveDateTime(precision))
 }
 
 /** A `DateTime`. Pass `'second'` for an Ecto `:utc_datetime` field. */
 export function dateTime(value: Date, precision?: Precision): Term {
-  return toElixir(value, t.dateTime(checkPrecision(precision)))
+  return toElixir(value, t.dateTime(precision))
 }
 
 /** A `Range`: `range(1, 10)` is `1..10//1`. */

@@ -143,7 +143,8 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
       const [key, value] = shape.items as [Shape, Shape]
       // Unlike `Record`, these forms can be part of a recursive type.
       const head = isEnum(key) ? ['[key in ', printType(key, context), ']?: '] : '[key: string]: '
-      return [group('{', [[head, printType(value, context)]], '}', ';')]
+      const missing = isEnum(key) && isArgument ? ' | undefined' : ''
+      return [group('{', [[head, printType(value, context), missing]], '}', ';')]
     }
     case 'params':
       // A map is converted by its form, which can give a `Map`, or a string for a struct such as `Date`.
@@ -229,8 +230,8 @@ function printFields(shape: ObjectShape, context: TypeContext): Code[] {
   const aliases = shape.kind === 'keyword' && context.position === 'argument' ? [...optionAliases(names)] : []
   const members = shape.fields.flatMap(({ shape: value, isOptional }, i): Code[] => {
     const codes = printMembers(value, context)
-    // An option that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
-    if (isOptional && shape.kind === 'keyword' && context.position !== 'result' && flat(codes) !== 'unknown') {
+    // An option or a key that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
+    if (isOptional && shape.kind !== 'struct' && context.position !== 'result' && flat(codes) !== 'unknown') {
       codes.push('undefined')
     }
     const name = names[i] as string

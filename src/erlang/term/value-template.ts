@@ -2,7 +2,7 @@
 // decoding again, because the strings are shared, and the template knows where the nested objects are.
 // `bench/store/copies.mjs` measures it.
 import { isAtom } from './atom.ts'
-import { copyRecordMeta, noteFields, recordMeta } from './ecto-records.ts'
+import { copyRecordMeta, noteFields, origins, recordMeta } from './ecto-records.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
 import { isIterable } from './lost-data.ts'
 import { type Term, Tuple } from './term.ts'
@@ -29,6 +29,13 @@ const giveUp: Fallback = () => NO_TEMPLATE
 
 /** Returns a template that shares no mutable part with a value. */
 export function toTemplate(value: unknown, depth = 0, other = giveUp): Template | typeof NO_TEMPLATE {
+  const template = dataTemplate(value, depth, other)
+  if (!(template instanceof ObjectTemplate)) return template
+  const origin = origins.get(value as object)
+  return origin === undefined ? template : new OriginTemplate(template, origin)
+}
+
+function dataTemplate(value: unknown, depth: number, other: Fallback): Template | typeof NO_TEMPLATE {
   if (typeof value === 'function' || typeof value === 'symbol') return other(value, depth)
   if (typeof value !== 'object' || value === null) return value as Term
   if (depth >= MAX_DEPTH) return other(value, depth)
@@ -51,6 +58,24 @@ export function fromTemplate(template: Template): Term {
 
 export abstract class ObjectTemplate {
   abstract copy(): object
+}
+
+/** A value that came from Elixir, such as an array that was a tuple. Its copies go back as the same term. */
+class OriginTemplate extends ObjectTemplate {
+  readonly #template: ObjectTemplate
+  readonly #origin: object
+
+  constructor(template: ObjectTemplate, origin: object) {
+    super()
+    this.#template = template
+    this.#origin = origin
+  }
+
+  copy(): object {
+    const copy = this.#template.copy()
+    origins.set(copy, this.#origin)
+    return copy
+  }
 }
 
 class DateTemplate extends ObjectTemplate {
@@ -171,7 +196,8 @@ function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectT
       : { ...object }
   let nested: string[] | undefined
   for (const key of keys) {
-    const template = toTemplate(fields[key], depth + 1, other)
+    // A record's template gives its fields their origins.
+    const template = (isRecord ? dataTemplate : toTemplate)(fields[key], depth + 1, other)
     if (template === NO_TEMPLATE) return template
     if (!(template instanceof ObjectTemplate)) continue
     fields[key] = template

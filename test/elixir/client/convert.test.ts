@@ -103,7 +103,6 @@ describe('toElixir', () => {
   it.each([
     [{ userId: 1, note: undefined, tags: [undefined] }, '#{user_id => 1, tags => [nil]}'],
     [new Map([['userId', 1]]), '#{<<"userId">> => 1}'],
-    [{ ok: false, error: atom('late') }, '{error, late}'],
     [{ ok: true, value: 1, more: 2 }, '#{ok => true, value => 1, more => 2}'],
     [new Error('no'), `#{'__struct__' => 'Elixir.RuntimeError', '__exception__' => true, message => <<"no">>}`],
     [{ __struct__: 'Elixir.File.Stream' }, `#{'__struct__' => <<"Elixir.File.Stream">>}`],

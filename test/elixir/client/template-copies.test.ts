@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { dateTime, fromElixir, params, toElixir } from '../../../src/elixir/client/index.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
-import { atom, decode, Float, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { atom, decode, Float, parse, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { copyMessage } from '../../../src/erlang/term/message-copy.ts'
 import { ValueSnapshot } from '../../../src/store/engine/value-snapshot.ts'
 
@@ -47,4 +47,29 @@ it('keeps the types of the fields of a struct that was decoded as a Map', () => 
   const record = decode(encodeMarked(user(0)), { maps: 'map' })
   const roles = (copyMessage(record, {}) as Map<Term, Term>).get(atom('roles'))
   expect(print(toElixir(roles))).toBe('[banned]')
+})
+
+describe("a local message's copy", () => {
+  const forwarded = (value: unknown) => copyMessage(copyMessage(value as Term, {}), {})
+
+  it.each([
+    '{order,7,undefined}',
+    '#{status => paid,lines => [{1.0,kg}]}',
+    '#{<<"status">> => paid}',
+    '#{{a,1} => b}',
+    "#{'__struct__' => 'Elixir.MapSet',map => #{a => []}}",
+  ])('goes back like its original: %s', (text) => {
+    const original = fromElixir(parse(text))
+    expect(print(toElixir(forwarded(original)))).toBe(print(toElixir(original)))
+  })
+
+  it('can be edited without changing its original', () => {
+    const order = fromElixir({ status: atom('paid') })
+    const copy = Object.assign(forwarded(order) as object, { status: 'open' })
+    expect([copy, order].map((it) => print(toElixir(it)))).toEqual(['#{status => open}', '#{status => paid}'])
+  })
+
+  it("keeps the types of a field that was taken from a struct's copy", () => {
+    expect(print(toElixir(forwarded((decoded(user(0)) as Loose).roles)))).toBe('[banned]')
+  })
 })
