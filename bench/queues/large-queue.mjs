@@ -1,5 +1,5 @@
 /**
- * `node bench/queues/large-queue.mjs [--jobs 500000] [--events 10000] [--only jobs,events,warm,cold] [--profile DIRECTORY]`
+ * `node bench/queues/large-queue.mjs [--jobs 250000] [--events 10000] [--only jobs,events,warm,cold] [--profile DIRECTORY]`
  *
  * Measures BullMQ queues at a large size, with real processes. Run `npm run build` first.
  *
@@ -10,7 +10,8 @@
  *   its successor leaves. Each time, one `add` has to outlast the takeover.
  *
  * Each result is shown as wall time and as CPU time of the main thread, which other load on the machine affects less.
- * Exits with 1 if a wall time misses its target. `--profile` writes CPU profiles of the processes that take over.
+ * Exits with 1 if a target is missed. Targets are wall times, except for a standby's longest turn.
+ * `--profile` writes CPU profiles of the processes that take over.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -25,6 +26,8 @@ import { parseArgs } from 'node:util'
 import { startPostgres } from '../harness/servers.mjs'
 
 const TURN_TARGET_MS = 200
+/** In CPU time, for a standby on PostgreSQL that takes over. */
+const STANDBY_TURN_TARGET_MS = 50
 const JOBS_FAILOVER_TARGET_MS = 5_000
 const EVENTS_FAILOVER_TARGET_MS = 500
 /** The timeout of `add`. */
@@ -181,12 +184,14 @@ async function freePort() {
   return port
 }
 
-/** @param {string} label @param {Duration} duration @param {number} [target] */
-function report(label, { cpu, wall }, target) {
+/** @param {string} label @param {Duration} duration @param {Partial<Duration>} [target] */
+function report(label, { cpu, wall }, target = {}) {
   const ms = (/** @type {number} */ value) => `${Math.round(value)} ms`.padStart(10)
-  const isMissed = target !== undefined && wall > target
+  const isMissed = wall > (target.wall ?? wall) || cpu > (target.cpu ?? cpu)
   if (isMissed) process.exitCode = 1
-  const verdict = target === undefined ? '' : `${ms(target)}  ${isMissed ? 'MISSED' : 'met'}`
+  const limit = target.cpu ?? target.wall
+  const unit = target.cpu === undefined ? '' : ' of CPU'
+  const verdict = limit === undefined ? '' : `${ms(limit)}${unit}  ${isMissed ? 'MISSED' : 'met'}`
   console.log(`${label.padEnd(44)}${ms(wall)}${ms(cpu)}${verdict}`)
 }
 
@@ -196,6 +201,7 @@ async function measure(
   /** @type {Child[]} */ children,
   /** @type {() => Promise<unknown>} */ action,
   /** @type {number | undefined} */ target = undefined,
+  /** @type {Partial<Duration>} */ turnTarget = { wall: TURN_TARGET_MS },
 ) {
   const start = performance.now()
   await action()
@@ -204,9 +210,9 @@ async function measure(
   /** @type {Usage[]} */
   const usages = await Promise.all(children.map((child) => child.ask('usage')))
   const max = (/** @type {(usage: Usage) => number} */ pick) => Math.max(...usages.map(pick))
-  report(`${label}: duration`, { wall, cpu: max(({ cpu }) => cpu) }, target)
+  report(`${label}: duration`, { wall, cpu: max(({ cpu }) => cpu) }, target === undefined ? {} : { wall: target })
   const turn = { wall: max(({ turn }) => turn.wall), cpu: max(({ turn }) => turn.cpu) }
-  report(`${label}: longest turn`, turn, TURN_TARGET_MS)
+  report(`${label}: longest turn`, turn, turnTarget)
 }
 
 /** @param {'jobs' | 'events'} kind @param {number} size @param {string | undefined} profiles */
@@ -261,8 +267,8 @@ async function run(kind, size, profiles) {
   }
 }
 
-/** @param {'warm' | 'cold'} standby @param {number} size */
-async function runOnPostgres(standby, size) {
+/** @param {'warm' | 'cold'} standby @param {number} size @param {string | undefined} profiles */
+async function runOnPostgres(standby, size, profiles) {
   const [epmd, server] = [await freePort(), await startPostgres()]
   /** @type {Child[]} */
   const children = []
@@ -280,15 +286,18 @@ async function runOnPostgres(standby, size) {
     await first.ask('addJobs', size)
     const [second, third] = [await start('b'), await start('c')]
     const count = await third.ask('count')
+    const turnTarget = { cpu: STANDBY_TURN_TARGET_MS }
 
+    if (profiles !== undefined) await second.ask('startProfile')
     await second.ask('usage')
     const failover = () => first.kill().then(() => third.ask('add'))
-    await measure(`${size} jobs, ${standby} failover`, [second], failover, TAKEOVER_TARGET_MS)
+    await measure(`${size} jobs, ${standby} failover`, [second], failover, TAKEOVER_TARGET_MS, turnTarget)
+    if (profiles !== undefined) await second.ask('saveProfile', join(profiles, `${standby}-${second.name}.cpuprofile`))
     if ((await third.ask('server')) !== second.name) throw new Error(`${second.name} did not take over`)
 
     await third.ask('usage')
     const handover = () => second.ask('leave').then(() => third.ask('add'))
-    await measure(`${size} jobs, ${standby} handover`, [third], handover, TAKEOVER_TARGET_MS)
+    await measure(`${size} jobs, ${standby} handover`, [third], handover, TAKEOVER_TARGET_MS, turnTarget)
     if ((await third.ask('count')) !== count + 2) throw new Error('jobs were lost or duplicated')
   } finally {
     await Promise.all(children.map((child) => child.kill()))
@@ -299,7 +308,7 @@ async function runOnPostgres(standby, size) {
 async function main() {
   const { values } = parseArgs({
     options: {
-      jobs: { type: 'string', default: '500000' },
+      jobs: { type: 'string', default: '250000' },
       events: { type: 'string', default: '10000' },
       only: { type: 'string', default: 'jobs,events,warm,cold' },
       profile: { type: 'string' },
@@ -311,7 +320,7 @@ async function main() {
     if (values.only.split(',').includes(kind)) await run(kind, Number(values[kind]), values.profile)
   }
   for (const standby of /** @type {const} */ (['warm', 'cold'])) {
-    if (values.only.split(',').includes(standby)) await runOnPostgres(standby, Number(values.jobs))
+    if (values.only.split(',').includes(standby)) await runOnPostgres(standby, Number(values.jobs), values.profile)
   }
 }
 

@@ -20,14 +20,14 @@ const closedSessions = new Map<string, true>()
 export class StoreNodes {
   readonly #session: Session
   readonly #writes: Writes
-  readonly #entries: ReadonlyMap<string, Entry>
+  readonly #entries: () => ReadonlyMap<string, Entry>
   readonly #self: string
   readonly #ownKey: string
   readonly #processKey: string
   #isAnnouncing = false
 
-  /** @param entries this node's copy of the keys */
-  constructor(session: Session, writes: Writes, entries: ReadonlyMap<string, Entry>) {
+  /** @param entries returns this node's copy of the keys */
+  constructor(session: Session, writes: Writes, entries: () => ReadonlyMap<string, Entry>) {
     this.#session = session
     this.#writes = writes
     this.#entries = entries
@@ -40,7 +40,7 @@ export class StoreNodes {
   }
 
   get isAnnounced(): boolean {
-    return this.#entries.has(this.#ownKey)
+    return this.#entries().has(this.#ownKey)
   }
 
   /** The distinct names, including this node's. */
@@ -50,18 +50,18 @@ export class StoreNodes {
 
   /** The names of the other sessions' nodes. A node on another machine can have the same name as this one. */
   get others(): string[] {
-    return [...this.#entries]
+    return [...this.#entries()]
       .filter(([key]) => key !== this.#ownKey && parseKey(key).identity === undefined)
       .map(([, { bytes }]) => decode(bytes) as string)
   }
 
   get incompatible(): ListedNode[] {
-    return findIncompatible(Array.from(this.#entries, ([key, { bytes }]) => [key, bytes]))
+    return findIncompatible(Array.from(this.#entries(), ([key, { bytes }]) => [key, bytes]))
   }
 
   /** The name of a session's node, or undefined if it is not listed. */
   nameOf(sessionId: number): string | undefined {
-    const entry = this.#entries.get(NODE_PREFIX + sessionId)
+    const entry = this.#entries().get(NODE_PREFIX + sessionId)
     return entry && (decode(entry.bytes) as string)
   }
 
@@ -84,7 +84,7 @@ export class StoreNodes {
    * ephemeral keys together, as an expiry does.
    */
   #endDeadPredecessors(): void {
-    for (const [key, { bytes }] of this.#entries) {
+    for (const [key, { bytes }] of this.#entries()) {
       const { id, identity, thread } = parseKey(key)
       if (identity === undefined || decode(bytes) !== this.#self) continue
       if (!closedSessions.has(key) && !hasCertainlyExited(identity, thread)) continue

@@ -1,5 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { ChangeFeed } from '../../../src/engines/database/change-feed.ts'
 import { type ChangePage, LEASE_PREFIX, NODE_PREFIX, type Row } from '../../../src/engines/database/driver.ts'
 import { toEntry } from '../../../src/engines/database/encoding.ts'
@@ -95,7 +95,7 @@ function openFeed(server: Server, keep: 'all' | 'none') {
   return { feed, changes, subscriptions }
 }
 
-const versionsOf = (entries: ReadonlyMap<string, Entry>) =>
+const versionsOf = (entries: Iterable<readonly [string, Entry]>) =>
   Object.fromEntries(Array.from(entries, ([key, { version }]) => [key, version.sequence]))
 
 function expectCopies(feed: ChangeFeed, server: Server, prefixes: readonly string[]): void {
@@ -104,7 +104,7 @@ function expectCopies(feed: ChangeFeed, server: Server, prefixes: readonly strin
       .filter(({ key }) => matches(key, prefixes))
       .map(({ key, version }) => [key, version] as const)
 
-  expect([versionsOf(feed.table), versionsOf(feed.nodes), feed.cursor, feed.isCurrent]).toEqual([
+  expect([versionsOf(feed.entries()), versionsOf(feed.nodes), feed.cursor, feed.isCurrent]).toEqual([
     Object.fromEntries(versionsUnder([ROLE_PREFIX, ...prefixes])),
     Object.fromEntries(versionsUnder([NODE_PREFIX])),
     server.version,
@@ -144,7 +144,7 @@ it("a node's copy and its listeners end up with the server's entries, however mu
         if (entry === undefined) seen.delete(key)
         else seen.set(key, entry)
       }
-      expect(versionsOf(seen)).toEqual(versionsOf(feed.table))
+      expect(versionsOf(seen)).toEqual(versionsOf(feed.entries()))
     }
   }
 })
@@ -195,14 +195,14 @@ it('a page that a poll has overtaken is not applied unless it shows that the ser
     owner: undefined,
   }
   read.offer({ rows: [row], cursor: row.version, hasMore: false })
-  expect([feed.cursor, feed.table.has('a:new')]).toEqual([cursor, false])
+  expect([feed.cursor, feed.read('a:new') !== undefined]).toEqual([cursor, false])
 
   read.offer({
     rows: [...server.log.filter(({ version }) => version === cursor), row],
     cursor: row.version,
     hasMore: false,
   })
-  expect([feed.cursor, feed.table.has('a:new')]).toEqual([cursor + 1, true])
+  expect([feed.cursor, feed.read('a:new') !== undefined]).toEqual([cursor + 1, true])
 })
 
 it('a node that keeps no values follows a prefix only while a mirror or a watch of it is open', async () => {
@@ -246,4 +246,72 @@ it('a node that keeps no values follows a prefix only while a mirror or a watch 
     feed.invalidate('forgotten')
     expect(gaps).toBe(open.filter(({ isMirror }) => !isMirror).length)
   }
+})
+
+describe('a large copy', () => {
+  const COUNT = 5000
+  const keys = Array.from({ length: COUNT }, (_, i) => `a:${i}`)
+
+  /** Gives these keys a new version and deletes all others, without a trace in the log. */
+  function replaceRows(server: Server, keys: readonly string[]): void {
+    const row = { version: ++server.version, value: VALUE, staleAt: undefined, expiresAt: undefined, owner: undefined }
+    server.rows.clear()
+    for (const key of keys) server.rows.set(key, { key, ...row })
+  }
+
+  function openLargeFeed(keep: 'all' | 'none') {
+    const server = new Server(new Random(1))
+    server.isBusy = false
+    server.scan = async function* (prefix) {
+      const rows = [...server.rows.values()].filter(({ key }) => key.startsWith(prefix))
+      yield rows.map((row) => [row.key, toEntry(reader, row)])
+    }
+    replaceRows(server, keys)
+    return { server, ...openFeed(server, keep) }
+  }
+
+  it('appears at once, while its changes are reported over several turns', async () => {
+    const { feed, changes } = openLargeFeed('none')
+    const end = new AbortController()
+    let reportedWhenLoaded: number | undefined
+    void feed.mirror('a:', end.signal).then(() => (reportedWhenLoaded = changes.length))
+
+    for (let reported = 0; reportedWhenLoaded === undefined; reported = changes.length) {
+      await turn()
+      expect([0, COUNT]).toContain(feed.size)
+      expect(changes.length - reported).toBeLessThan(COUNT / 2)
+    }
+    expect(reportedWhenLoaded).toBe(COUNT)
+
+    end.abort()
+    expect([feed.size, feed.read('a:0')]).toEqual([0, undefined])
+  })
+
+  it('replaces an outdated one in one step, and is reported before any later change', async () => {
+    const { server, feed, changes } = openLargeFeed('all')
+    await feed.catchUp()
+    changes.length = 0
+    const scan = feed.entries()
+    scan.next()
+
+    replaceRows(server, keys.slice(0, -1))
+    const resynced = server.version
+    feed.invalidate('forgotten')
+    feed.load()
+    while (changes.length === 0) await turn()
+
+    const versions = (entries: Iterable<readonly [string, Entry]>) => new Set(Object.values(versionsOf(entries)))
+    expect([feed.isCurrent, feed.hasApplied(resynced, []), feed.size]).toEqual([false, false, COUNT - 1])
+    expect([versions(feed.entries()), versions(scan)]).toEqual([new Set([resynced]), new Set([resynced])])
+
+    const read = feed.readBack()
+    server.commit()
+    read.offer(await server.changes(undefined, read.cursor, read.prefixes))
+    await feed.poll()
+
+    const causes = changes.map(({ cause }) => cause)
+    expect([causes.lastIndexOf('resync'), causes.length > COUNT]).toEqual([COUNT - 1, true])
+    expect(changes[COUNT - 1]).toMatchObject({ key: keys.at(-1), entry: undefined })
+    expectCopies(feed, server, ['a:', 'b:'])
+  })
 })

@@ -17,7 +17,7 @@ function openSession(name: string, entries: Map<string, Entry>) {
     for (const { key, value } of puts) entries.set(key, { bytes: encode(value) } as unknown as Entry)
   })
   const session = { context: { host: { name } }, ref: { id }, signal: closing.signal, endOther }
-  const nodes = new StoreNodes(session as unknown as Session, { submit } as unknown as Writes, entries)
+  const nodes = new StoreNodes(session as unknown as Session, { submit } as unknown as Writes, () => entries)
   return { close: () => closing.abort(), endOther, id, nodes, submit }
 }
 
