@@ -2,11 +2,13 @@
  * Streams and uploads, relative to piping HTTP and to the last release. Needs `npm run build` and
  * `scripts/released-setup.sh` in the root first.
  *
- *     node bench/calls/streams.mjs [--rounds 5] [--starts N] [--only items,ahead,joined,delayed,upload,download,far,farAhead]
+ *     node bench/calls/streams.mjs [--rounds 5] [--starts N] [--only items,joined,delayed,upload,download,far]
  *
  * Each participant has a server and a client process, and each ratio is the median over alternating rounds. Garbage
  * collection makes uploads vary from one process start to the next, so they and small items run in fresh processes several
  * times, and show the range of the starts' medians. `--starts` sets that number for every workload.
+ *
+ * Everything runs at default settings. Exits with 1 if a target is missed.
  *
  * HTTP sends items as JSON Lines, corked for each turn of the event loop. A relay process adds the delay.
  */
@@ -31,48 +33,32 @@ const WARM_UP_ROUNDS = 2
 const TCP_WINDOW_BYTES = 4 * MiB
 
 /**
- * @typedef {{ readAhead?: number, readAheadBytes?: number }} ProxyOptions
- * @typedef {{ kind: string, port: number, target?: number, options?: ProxyOptions, isJoined?: boolean, delayMs?: number }} Setup
+ * @typedef {{ kind: string, port: number, target?: number, isJoined?: boolean, delayMs?: number }} Setup
  * @typedef {object} Workload
  * @property {string} label
  * @property {'items' | 'upload' | 'download'} command
  * @property {number} amount items or bytes
  * @property {number} [goal] the throughput relative to HTTP
- * @property {number} [releaseGoal] the throughput relative to the last release
  * @property {number} [starts]
  * @property {number} [delayMs] each way
- * @property {ProxyOptions} [options]
  * @property {boolean} [isJoined]
  */
 
 const ITEMS = /** @type {const} */ ({ command: 'items', amount: 50_000 })
-const FAR_DOWNLOAD = /** @type {const} */ ({ command: 'download', amount: 64 * MiB, delayMs: 10 })
 
 /** @type {Record<string, Workload>} */
 const WORKLOADS = {
-  items: { ...ITEMS, label: 'Small items', goal: 0.5, releaseGoal: 1.1, starts: 5 },
-  ahead: { ...ITEMS, label: 'With `readAhead: 1024`', goal: 0.9, options: { readAhead: 1024 } },
-  joined: {
-    ...ITEMS,
-    label: 'Small items, if the HTTP server joins lines into 16 KiB chunks',
-    goal: 0.5,
-    isJoined: true,
-  },
-  delayed: {
-    ...ITEMS,
-    label: 'With `readAhead: 4096` and 1 ms of delay each way',
-    goal: 0.35,
-    delayMs: 1,
-    options: { readAhead: 4096 },
-  },
+  items: { ...ITEMS, label: 'Small items', goal: 0.8, starts: 5 },
+  joined: { ...ITEMS, label: 'Small items, if the HTTP server joins lines into 16 KiB chunks', isJoined: true },
+  delayed: { ...ITEMS, label: 'Small items, with 1 ms of delay each way', delayMs: 1 },
   upload: { label: 'A 256 MiB upload', command: 'upload', amount: 256 * MiB, goal: 0.8, starts: 5 },
-  download: { label: 'A 256 MiB download', command: 'download', amount: 256 * MiB, goal: 0.8 },
-  far: { ...FAR_DOWNLOAD, label: 'A 64 MiB download at a 20 ms round trip' },
-  farAhead: {
-    ...FAR_DOWNLOAD,
-    label: 'The same with a `readAheadBytes` of 4 MiB',
-    goal: 0.7,
-    options: { readAheadBytes: 4 * MiB },
+  download: { label: 'A 256 MiB download', command: 'download', amount: 256 * MiB },
+  far: {
+    label: 'A 64 MiB download at a 20 ms round trip',
+    command: 'download',
+    amount: 64 * MiB,
+    delayMs: 10,
+    goal: 0.9,
   },
 }
 
@@ -115,18 +101,20 @@ async function report(workload) {
   const starts = []
   for (let i = 0; i < Number(values.starts ?? workload.starts ?? 1); i++) starts.push(await measure(workload))
 
-  const cells = [workload.goal, workload.releaseGoal, undefined, undefined].map((goal, column) => {
+  const cells = [workload.goal, undefined, undefined, undefined].map((goal, column) => {
     const ratios = starts.map((rounds) => rounds.map((round) => Number(round[column])))
     const [ratio, medians] = [median(ratios.flat()).toFixed(2), ratios.map(median)]
     const range = starts.length > 1 ? ` (${Math.min(...medians).toFixed(2)}–${Math.max(...medians).toFixed(2)})` : ''
-    const verdict = goal === undefined ? '' : `, target ${goal}× ${Number(ratio) >= goal ? 'met' : 'MISSED'}`
+    const isMissed = goal !== undefined && Number(ratio) < goal
+    if (isMissed) process.exitCode = 1
+    const verdict = goal === undefined ? '' : `, target ${goal}× ${isMissed ? 'MISSED' : 'met'}`
     return `${ratio}×${range}${verdict}`
   })
   console.log(`| ${workload.label} | ${cells.join(' | ')} |`)
 }
 
 /** Starts fresh processes, and returns the table's four ratios for each round. @param {Workload} workload */
-async function measure({ amount, command, delayMs, isJoined, options }) {
+async function measure({ amount, command, delayMs, isJoined }) {
   /** @type {{ stop(): Promise<void> }[]} */
   const children = []
   const spawn = async (/** @type {object} */ setup) => {
@@ -139,7 +127,7 @@ async function measure({ amount, command, delayMs, isJoined, options }) {
     const server = await spawn({ kind, port, isJoined })
     const target = delayMs === undefined ? port : await freePort()
     if (delayMs !== undefined) await spawn({ kind: 'relay', port: target, target: port, delayMs })
-    const client = await spawn({ kind, port: await freePort(), target, options })
+    const client = await spawn({ kind, port: await freePort(), target })
     const cpu = async () => (await server('cpu')) + (await client('cpu'))
     return async () => {
       const [before, startedAt] = [await cpu(), performance.now()]
@@ -177,7 +165,7 @@ async function runChild(setup) {
 }
 
 /** @param {Setup} setup */
-async function startTsunagi({ kind, options, port, target }) {
+async function startTsunagi({ kind, port, target }) {
   /** @type {typeof import('../../dist/index.js')} */
   const { startNode } = await import(kind === 'released' ? pathToFileURL(released).href : '../../dist/index.js')
   const name = `${target === undefined ? 'server' : 'client'}@${host}`
@@ -185,7 +173,7 @@ async function startTsunagi({ kind, options, port, target }) {
   const node = await startNode({ name, cookie: 'bench', epmd: false, listen: { host, port }, connectTo })
   if (target === undefined) node.expose({ service })
   /** @type {import('../../dist/index.js').Remote<typeof service>} */
-  const proxy = node.proxy('service', { timeout: 60_000, ...options })
+  const proxy = node.proxy('service', { timeout: 60_000 })
   return proxy
 }
 

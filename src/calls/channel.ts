@@ -123,13 +123,18 @@ export class CallChannel implements NodeService, CallerChannel {
     if (typeof id !== 'number') return
 
     if (kind === wire.CALL) return this.#server.accept(node, id, message, bytes)
-    if (kind === wire.ACK) return this.#server.find(node, id)?.acknowledge(message[wire.ACK_COUNT_FIELD])
+    if (kind === wire.ACK)
+      return this.#server.find(node, id)?.acknowledge(message[wire.ACK_COUNT_FIELD], message[wire.ACK_GRANT_FIELD])
     if (kind === wire.CANCEL)
       return this.#server.find(node, id)?.withdraw(message[wire.CANCEL_HAS_FAILED_FIELD] === true)
     if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[wire.EXTEND_TIMEOUT_FIELD])
     if (kind === wire.CHUNK) {
       const uploads = this.#server.find(node, id)?.call.uploads
       return uploads?.push(message[wire.UPLOAD_INDEX_FIELD], message.slice(wire.CHUNK_VALUE_FIELD), bytes)
+    }
+    if (kind === wire.UPLOAD_BLOCKED) {
+      const uploads = this.#server.find(node, id)?.call.uploads
+      return uploads?.blocked(message[wire.UPLOAD_INDEX_FIELD], message[wire.UPLOAD_GRANT_FIELD])
     }
     if (kind === wire.UPLOADED) return this.#server.find(node, id)?.call.uploads?.end(message[wire.UPLOAD_INDEX_FIELD])
     if (kind === wire.CLOSED) return this.#refuseAfter(node, id)

@@ -3,7 +3,7 @@ import { exact } from '../../erlang/term/exact.ts'
 import type { Atom, Term } from '../../erlang/term/index.ts'
 import { encodeCallValue, explainUnsendable } from '../protocol/call-values.ts'
 import * as wire from '../protocol/wire.ts'
-import { WINDOW_BYTES, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { MAX_WINDOW_BYTES, MAX_WINDOW_ITEMS } from '../streams/window.ts'
 import type { CallDeadline } from './call-deadline.ts'
 import type { Callee, CallSettings } from './call-settings.ts'
 import type { CallerChannel } from './caller-channel.ts'
@@ -75,7 +75,7 @@ export class CallRequest {
       meta ?? 0,
     ]
     if (this.uploads !== undefined) message.push(exact(this.uploads.headers))
-    if (readAhead !== WINDOW_ITEMS || to.insists || readAheadBytes !== WINDOW_BYTES) {
+    if (readAhead !== MAX_WINDOW_ITEMS || to.insists || readAheadBytes !== MAX_WINDOW_BYTES) {
       if (this.uploads === undefined) message.push(0)
       message.push(readAhead, to.insists === true, readAheadBytes)
     }
@@ -87,7 +87,7 @@ export class CallRequest {
     const { method, module } = this.#callee
     try {
       if (args.some((arg) => isUpload(arg, types))) {
-        this.uploads = new OutgoingUploads(args, transport, types, owner, this.#settings.readAheadBytes)
+        this.uploads = new OutgoingUploads(args, transport, types, owner, this.#settings)
         if (this.#settings.allowsUploads !== true) {
           const why = 'only the methods of a module can take a stream or a Blob as an argument'
           throw new TsunagiError('ERR_UNSUPPORTED', `${module}.${method} was not called: ${why}`)

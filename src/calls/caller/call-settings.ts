@@ -5,7 +5,7 @@ import type { Term } from '../../erlang/term/index.ts'
 import { type Interceptor, keepContext, type ProxyCall, type ServedCall } from '../context/current-call.ts'
 import { resolveInterceptors } from '../context/interceptors.ts'
 import { checkErrorClasses, type ErrorClass } from '../protocol/errors.ts'
-import { MAX_WINDOW_BYTES, MAX_WINDOW_ITEMS, WINDOW_BYTES, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { MAX_WINDOW_BYTES, MAX_WINDOW_ITEMS, WINDOW_BYTES, WINDOW_ITEMS } from '../streams/window.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
@@ -17,15 +17,11 @@ export interface TypedCallOptions extends WaitOptions {
   /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
   readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[] | undefined
   /**
-   * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. `readAheadBytes` also
-   * applies.
+   * The most items that a result stream or an upload may run ahead of its reader, from 64 to 8192 (the default). A
+   * stream starts at 64, and goes further only for a fast reader. Pass 64 if producing an item has side effects.
    */
   readonly readAhead?: number | undefined
-  /**
-   * About how many bytes a result stream or an upload may run ahead of its reader, from 1 MiB (the default) to 16 MiB.
-   * Raise it for links with a long round trip. The limit in items also applies: `readAhead` for a result stream, and 64
-   * for an upload.
-   */
+  /** Like `readAhead`, in bytes: from 1 MiB, where a stream starts, to 16 MiB (the default). The last item can exceed it. */
   readonly readAheadBytes?: number | undefined
 }
 
@@ -92,8 +88,8 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     signal,
     errors = [],
     intercept,
-    readAhead = WINDOW_ITEMS,
-    readAheadBytes = WINDOW_BYTES,
+    readAhead = MAX_WINDOW_ITEMS,
+    readAheadBytes = MAX_WINDOW_BYTES,
   } = options
   if (signal !== undefined) abortSignal(signal, 'signal')
   return {

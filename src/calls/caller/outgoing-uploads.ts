@@ -9,10 +9,11 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { findCurrentCall } from '../context/current-call.ts'
 import type { CallTransport } from '../protocol/transport.ts'
-import { CHUNK, MAX_UPLOADS, UPLOADED, type UploadHeader } from '../protocol/wire.ts'
-import { encodeItem, StreamProducer, type StreamSink, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { CHUNK, MAX_UPLOADS, UPLOAD_BLOCKED, UPLOADED, type UploadHeader } from '../protocol/wire.ts'
+import { encodeItem, StreamProducer, type StreamSink } from '../streams/flow-control.ts'
 import { type IncomingUploads, tracePipes, traceReads } from '../streams/incoming-uploads.ts'
 import { discardResult, isAsyncIterable, openSource } from '../streams/streams.ts'
+import type { WindowLimits } from '../streams/window.ts'
 
 const BLOB_CHUNK_BYTES = 128 * 1024
 
@@ -38,7 +39,7 @@ export class OutgoingUploads {
   readonly args: readonly unknown[]
   readonly #owner: UploadOwner
   readonly #transport: CallTransport
-  readonly #windowBytes: number
+  readonly #limits: WindowLimits
   /** By the index of the argument. */
   readonly #producers = new Map<Term, StreamProducer>()
   /** The attempt that is reading the sources. */
@@ -52,9 +53,9 @@ export class OutgoingUploads {
     transport: CallTransport,
     types: TypeRegistry,
     owner: UploadOwner,
-    windowBytes: number,
+    limits: WindowLimits,
   ) {
-    this.#windowBytes = windowBytes
+    this.#limits = limits
     this.#transport = transport
     this.#owner = owner
     const current = findCurrentCall()?.uploads
@@ -80,13 +81,13 @@ export class OutgoingUploads {
 
   /** Handles a `pull` message for an attempt. */
   pull(node: Atom, id: number, request: Term): void {
-    const [index, count] = Array.isArray(request) ? request : []
+    const [index, count, grant] = Array.isArray(request) ? request : []
     const producer = this.#producers.get(index)
     if (producer === undefined) return
 
     this.#reader ??= { node, id }
     this.#progressed()
-    if (typeof count === 'number') producer.acknowledge(count)
+    if (typeof count === 'number') producer.acknowledge(count, grant)
     else void producer.stop()
   }
 
@@ -108,6 +109,10 @@ export class OutgoingUploads {
         this.#transport.send(node, [CHUNK, id, index, ...(items as Term[])])
         return this.#transport.whenWritable(node)
       },
+      blocked: (grant) => {
+        const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }
+        this.#transport.notify(node, [UPLOAD_BLOCKED, id, index, grant])
+      },
       end: (failure) => {
         if (failure !== undefined) return this.#owner.uploadFailed(failure.error)
         if (this.#reader !== undefined) this.#transport.notify(this.#reader.node, [UPLOADED, this.#reader.id, index])
@@ -118,7 +123,7 @@ export class OutgoingUploads {
     // A generator's body runs during `next` and `close`, so both get the caller's async context.
     const next = bindContext(() => traceReads(reader.next, this.#upstream))
     const close = bindContext(reader.close)
-    this.#producers.set(index, new StreamProducer({ next, close }, sink, WINDOW_ITEMS, this.#windowBytes))
+    this.#producers.set(index, new StreamProducer({ next, close }, sink, this.#limits))
     this.headers.push(describeUpload(source, index))
   }
 

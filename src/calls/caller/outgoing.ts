@@ -31,6 +31,7 @@ import * as wire from '../protocol/wire.ts'
 import { StreamConsumer } from '../streams/flow-control.ts'
 import { alreadyRead } from '../streams/source-guards.ts'
 import { CallIterator } from '../streams/streams.ts'
+import { budgetFor } from '../streams/window.ts'
 import { CallAttempts, type CallRouter } from './call-attempts.ts'
 import { CallDeadline } from './call-deadline.ts'
 import { type CallDelay, CallObserver } from './call-observer.ts'
@@ -190,6 +191,7 @@ export class TypedCall<Routed extends Callee = Callee> implements StreamOwner {
       return this.fail(this.restoreError(value), value)
     }
     if (kind === wire.ITEM) return this.#receiveItems(message.slice(wire.REPLY_FIELD), bytes)
+    if (kind === wire.BLOCKED) return this.#consumer?.blocked(value)
     if (kind === wire.PULL) return this.#request.uploads?.pull(attempt.node, attempt.id, value)
     if (this.isSettled) return
 
@@ -216,8 +218,12 @@ export class TypedCall<Routed extends Callee = Callee> implements StreamOwner {
 
   #receiveStream(attempt: Attempt): void {
     const { id, node } = attempt
-    const acknowledge = (count: number): void => this.#channel.transport.notify(node, [wire.ACK, id, count])
-    this.#consumer = new StreamConsumer({ acknowledge, cancel: () => this.finish(CANCELED) }, this.#settings.readAhead)
+    const { core, transport } = this.#channel
+    const control = {
+      acknowledge: (count: number, grant: number) => transport.notify(node, [wire.ACK, id, count, grant]),
+      cancel: () => this.finish(CANCELED),
+    }
+    this.#consumer = new StreamConsumer(control, budgetFor(core, node), this.#settings.readAhead)
     const stream = new CallIterator(this.#consumer, this)
     this.#result?.resolve(stream)
     this.#result = undefined

@@ -6,7 +6,8 @@
 //       ReadAheadBytes]
 //     [chunk, Id, Index, Value, ...]  items of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
-//     [ack, Id, Count]       the consumer has read Count more items
+//     [upload_blocked, Id, Index, Grant]  like `blocked`
+//     [ack, Id, Count, Grant]  the consumer has read Count more items; see streams/window.ts for the optional Grant
 //     [cancel, Id, HasFailed]  the optional flag tells a timeout or an error from a reader that has left, for metrics
 //     [extend, Id, Timeout]  the call has outlived the deadline that it inherited
 //     [time, Now]            answers `ask_time`; like StartedAt, Now is on the caller's monotonic clock
@@ -17,7 +18,8 @@
 //     [refused, Id, Reason]  the method did not run
 //     [stream, Id]           the result is a stream
 //     [item, Id, Value, ...]
-//     [pull, Id, [Index, Count]]  starts an upload, or acknowledges Count items; without a Count, it stops the upload
+//     [blocked, Id, Grant]   the stream's window is full, and the producer asks for that grant
+//     [pull, Id, [Index, Count, Grant]]  starts an upload, or is its `ack`; without a Count, it stops the upload
 //     [closed, Id]           the node is closing, and will not run any call with a higher id
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
 //     [ask_time, 0]          see caller-state.ts
@@ -63,11 +65,13 @@ export const INSISTS_FIELD = 13
 export const READ_AHEAD_BYTES_FIELD = 14
 
 // The fields of the caller's other messages.
-/** The Index of `chunk` and `uploaded`. */
+/** The Index of `chunk`, `uploaded` and `upload_blocked`. */
 export const UPLOAD_INDEX_FIELD = 2
 /** The first Value of `chunk`. */
 export const CHUNK_VALUE_FIELD = 3
+export const UPLOAD_GRANT_FIELD = 3
 export const ACK_COUNT_FIELD = 2
+export const ACK_GRANT_FIELD = 3
 export const CANCEL_HAS_FAILED_FIELD = 2
 export const EXTEND_TIMEOUT_FIELD = 2
 
@@ -83,12 +87,14 @@ export const ERROR = atom('error')
 export const REFUSED = atom('refused')
 export const STREAM = atom('stream')
 export const ITEM = atom('item')
+export const BLOCKED = atom('blocked')
 export const CLOSED = atom('closed')
 export const DELAYED = atom('delayed')
 export const ASK_TIME = atom('ask_time')
 export const TIME = atom('time')
 export const CHUNK = atom('chunk')
 export const UPLOADED = atom('uploaded')
+export const UPLOAD_BLOCKED = atom('upload_blocked')
 export const PULL = atom('pull')
 
 /** An element of a call's Uploads. */

@@ -1,12 +1,9 @@
-// The two ends of a result stream or an upload, with window-based flow control. The producer stops when a window's worth
-// of items or bytes is unacknowledged, and the consumer acknowledges whenever it has read half a window. The consumer
-// counts whole messages and the producer only their values, so a consumer that has read everything always owes a blocked
-// producer an acknowledgement.
-//
-// `readAheadBytes` widens only the producer's window. The consumer still acknowledges at half of the default window.
+// The two ends of a result stream or an upload. The producer pauses while its window is full, and the consumer
+// acknowledges the items that have been read. `window.ts` decides how large the window is.
 import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { nextTick } from '../../base/timers.ts'
+import { nextTick, yieldToEventLoop } from '../../base/timers.ts'
+import { takeTurn } from '../../base/turn.ts'
 import { type Deferred, deferred } from '../../base/wait.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
@@ -14,15 +11,12 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { Failure } from '../protocol/call-scope.ts'
 import { callValue, encodeCallValue } from '../protocol/call-values.ts'
 import { DONE, type SourceReader } from './streams.ts'
+import { type Acknowledge, ReceiveWindow, SendWindow, type WindowBudget, type WindowLimits } from './window.ts'
 
-/** The default and the maximum of the `readAhead` option. */
-export const WINDOW_ITEMS = 64
-export const MAX_WINDOW_ITEMS = 8192
-/** The default and the maximum of the `readAheadBytes` option. */
-export const WINDOW_BYTES = 1024 * 1024
-export const MAX_WINDOW_BYTES = 16 * WINDOW_BYTES
 /** Items share a message up to this size. A larger batch would save little, and might exceed the receiver's limits. */
 const BATCH_BYTES = 4096
+/** A connection writes only between runs of microtasks, so a longer run would leave the reader idle. */
+const ITEMS_PER_TURN = 512
 
 /** Takes a snapshot of an item. A large chunk of bytes needs none, because it is sent before its source is read again. */
 export function encodeItem(value: unknown, types: TypeRegistry): unknown {
@@ -36,6 +30,8 @@ export interface StreamSink {
   encode(value: unknown): unknown
   /** Returns a promise if the connection is congested. */
   send(items: unknown[]): Promise<void> | undefined
+  /** Tells the consumer that the window is full, and asks for a grant. */
+  blocked(wantedGrant: number): void
   /** Called once when the source ends or fails, unless the producer was stopped. */
   end(failure?: Failure): void
 }
@@ -51,25 +47,21 @@ export class StreamProducer {
   isWaitingForSource = false
   readonly #source: SourceReader
   readonly #sink: StreamSink
-  readonly #windowItems: number
-  readonly #windowBytes: number
-  /** The size of each unacknowledged item. */
-  readonly #sizes: number[] = []
+  readonly #window: SendWindow
   readonly #batch: unknown[] = []
   #batchBytes = 0
-  #unackedBytes = 0
   #congestion: Promise<void> | undefined
   #state: 'paused' | 'pumping' | 'stopped' = 'paused'
 
-  constructor(source: SourceReader, sink: StreamSink, windowItems: number, windowBytes: number) {
+  constructor(source: SourceReader, sink: StreamSink, limits: WindowLimits) {
     this.#source = source
     this.#sink = sink
-    this.#windowItems = windowItems
-    this.#windowBytes = windowBytes
+    this.#window = new SendWindow(limits)
   }
 
-  acknowledge(count: number): void {
-    for (const size of this.#sizes.splice(0, count)) this.#unackedBytes -= size
+  /** @param grant comes from a peer, which may leave it out */
+  acknowledge(count: number, grant?: unknown): void {
+    this.#window.acknowledged(count, typeof grant === 'number' ? grant : 0)
     if (this.#state === 'paused') withoutContext(() => this.#pump()).catch((error) => this.#end({ error }))
   }
 
@@ -79,13 +71,9 @@ export class StreamProducer {
     return withoutContext(this.#source.close)
   }
 
-  get #hasRoom(): boolean {
-    return this.#sizes.length < this.#windowItems && this.#unackedBytes < this.#windowBytes
-  }
-
   async #pump(): Promise<void> {
     this.#state = 'pumping'
-    while (this.#state === 'pumping' && this.#hasRoom) {
+    for (let count = 1; this.#state === 'pumping' && this.#window.hasRoom; count++) {
       this.isWaitingForSource = true
       const { done, value } = await this.#source.next()
       this.isWaitingForSource = false
@@ -93,17 +81,21 @@ export class StreamProducer {
 
       const item = this.#sink.encode(value)
       const size = (item instanceof EncodedTerm ? item.bytes : (value as Uint8Array)).length
-      this.#sizes.push(size)
-      this.#unackedBytes += size
+      this.#window.sent(size)
       if (this.#batchBytes + size > BATCH_BYTES) this.#flush()
       this.#batchBytes += size
       this.#batch.push(item)
       if (size > BATCH_BYTES) this.#flush()
       else if (this.#batch.length === 1) nextTick(this.#flush)
       if (this.#congestion !== undefined) await this.#congestion
+      // A source that is always ready must not keep the node from other work, or from seeing a `cancel` message.
+      if (count % ITEMS_PER_TURN === 0 || !takeTurn()) await yieldToEventLoop()
     }
     this.#flush()
-    if (this.#state === 'pumping') this.#state = 'paused'
+    if (this.#state !== 'pumping') return
+    this.#state = 'paused'
+    const { wantedGrant } = this.#window
+    if (wantedGrant !== undefined) this.#sink.blocked(wantedGrant)
   }
 
   readonly #flush = (): void => {
@@ -126,27 +118,28 @@ export class StreamProducer {
 
 /** How a {@link StreamConsumer} reaches its producer. */
 interface StreamControl {
-  acknowledge(count: number): void
+  readonly acknowledge: Acknowledge
   /** Called when the reader stops before the stream has ended. */
   cancel(): void
 }
 
+/** Nothing tells an ended stream that its reader has abandoned it. */
+const unreadStreams = new FinalizationRegistry<ReceiveWindow>((window) => window.discard())
+
 /** The receiving end of a stream. Items that are unread when the call ends stay here for the reader. */
 export class StreamConsumer implements SourceReader {
-  readonly #windowItems: number
+  readonly #window: ReceiveWindow
   readonly #items: { readonly value: unknown; readonly bytes: number }[] = []
   /** Each read references its iterator, which must not be collected as abandoned while the application waits. */
   readonly #reads: { readonly step: Deferred<IteratorResult<unknown>>; readonly iterator: unknown }[] = []
   /** Undefined once the stream has ended. */
   #control: StreamControl | undefined
   #signals: readonly AbortSignal[] | undefined
-  #readItems = 0
-  #readBytes = 0
   #failure: Failure | undefined
 
-  constructor(control: StreamControl, windowItems = WINDOW_ITEMS) {
+  constructor(control: StreamControl, budget: WindowBudget, maxItems: number) {
     this.#control = control
-    this.#windowItems = windowItems
+    this.#window = new ReceiveWindow(budget, maxItems, control.acknowledge)
   }
 
   get hasItem(): boolean {
@@ -156,16 +149,23 @@ export class StreamConsumer implements SourceReader {
   /** Takes the items of a message of `bytes` bytes. Returns the error that the stream must fail with, if any. */
   push(values: readonly unknown[], bytes: number): Error | undefined {
     for (let i = 0; i < values.length && this.#control !== undefined; i++) {
-      const isExcess = this.#items.length >= this.#windowItems
-      if (isExcess) return new TsunagiError('ERR_PROTOCOL', 'the peer sent more stream items than were requested')
       const failure = findTypeFailure(values[i])
       if (failure !== undefined) return failure
 
       // The sizes of single items are unknown, and no byte may count as read before its item has been.
-      this.#items.push({ value: values[i], bytes: i === values.length - 1 ? bytes : 0 })
+      const item = { value: values[i], bytes: i === values.length - 1 ? bytes : 0 }
+      const isExcess = !this.#window.received(item.bytes)
+      if (isExcess) return new TsunagiError('ERR_PROTOCOL', 'the peer sent more stream items than were requested')
+      this.#items.push(item)
       this.#reads.shift()?.step.resolve(this.#take())
     }
     return undefined
+  }
+
+  /** Handles the producer's report that its window is full. */
+  blocked(wantedGrant: unknown): void {
+    this.#window.blocked(wantedGrant)
+    if (this.#reads.length > 0) this.#window.starved()
   }
 
   /**
@@ -177,22 +177,23 @@ export class StreamConsumer implements SourceReader {
     this.#signals = signals
     this.#control = undefined
     this.#failure = failure
+    this.#window.end()
+    if (this.#window.isCharged) unreadStreams.register(this, this.#window)
     for (const { step } of this.#reads.splice(0)) step.resolve(this.next())
   }
 
   /** Ends the stream immediately, and discards the items that have not been read. */
   abort(failure?: Failure): void {
     this.#items.length = 0
+    this.#window.discard()
     this.#failure = failure
     this.end(failure)
   }
 
-  /** Returns the number of items that have been read but not acknowledged. The caller must acknowledge them. */
-  takeReadCount(): number {
-    const count = this.#readItems
-    this.#readItems = 0
-    this.#readBytes = 0
-    return count
+  /** Acknowledges the items that have been read, however few. Returns false if the stream has ended. */
+  acknowledge(): boolean {
+    this.#window.acknowledge()
+    return this.#control !== undefined
   }
 
   readonly next = (iterator?: unknown): Promise<IteratorResult<unknown>> => {
@@ -202,6 +203,7 @@ export class StreamConsumer implements SourceReader {
     if (this.#control !== undefined) {
       const step = deferred<IteratorResult<unknown>>()
       this.#reads.push({ step, iterator })
+      this.#window.starved()
       return step.promise
     }
     const failure = this.#failure
@@ -216,9 +218,7 @@ export class StreamConsumer implements SourceReader {
 
   #take(): IteratorResult<unknown> {
     const { bytes, value } = this.#items.shift() as { value: unknown; bytes: number }
-    this.#readBytes += bytes
-    const isDue = ++this.#readItems >= this.#windowItems / 2 || this.#readBytes >= WINDOW_BYTES / 2
-    if (isDue) this.#control?.acknowledge(this.takeReadCount())
+    this.#window.read(bytes)
     return { done: false, value }
   }
 }

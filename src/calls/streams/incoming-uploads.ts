@@ -1,5 +1,4 @@
 // The callee's side of the arguments that are streams; see `caller/outgoing-uploads.ts`.
-import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
@@ -8,6 +7,7 @@ import { MAX_UPLOADS, type UploadHeader } from '../protocol/wire.ts'
 import { StreamConsumer } from './flow-control.ts'
 import { alreadyRead, pipesOf } from './source-guards.ts'
 import { type SourceReader, toIterable } from './streams.ts'
+import type { WindowBudget } from './window.ts'
 
 /** A method that reads slowly acknowledges rarely, so it also reports this often that it is still reading. */
 const PROGRESS_INTERVAL_MS = 100
@@ -25,7 +25,7 @@ export interface UploadedFile extends AsyncIterable<Uint8Array> {
 }
 
 /** Sends a `pull` message. Without a count, it stops the upload. */
-type Pull = (index: number, count?: number) => void
+type Pull = (index: number, count?: number, grant?: number) => void
 
 // A method that passes its upload on stops reading it while the next provider works through its window, which can take
 // longer than the first caller's timeout. So an outgoing upload reports its progress to the incoming uploads that feed
@@ -63,16 +63,18 @@ export class IncomingUploads {
   readonly #consumers = new Map<Term, StreamConsumer>()
   /** When the caller last heard about each upload that has been requested, by its index. */
   readonly #reportedAt = new Map<number, number>()
-  readonly #clock: Clock
+  readonly #budget: WindowBudget
+  readonly #maxItems: number
   /** Undefined once the call has ended. */
   #pull: Pull | undefined
   /** How often an upload has been read or closed. */
   #uses = 0
 
   /** @param headers come from a peer */
-  constructor(args: readonly unknown[], headers: readonly Term[], clock: Clock, pull: Pull) {
+  constructor(args: readonly unknown[], headers: readonly Term[], budget: WindowBudget, maxItems: number, pull: Pull) {
     this.args = [...args]
-    this.#clock = clock
+    this.#budget = budget
+    this.#maxItems = maxItems
     this.#pull = pull
     for (const header of headers.slice(0, MAX_UPLOADS)) {
       if (!isHeader(header) || header.index >= args.length || this.#consumers.has(header.index)) continue
@@ -111,6 +113,11 @@ export class IncomingUploads {
     if (error !== undefined) this.#stop(index, error)
   }
 
+  /** Handles an `upload_blocked` message. */
+  blocked(index: Term, wantedGrant: Term): void {
+    this.#consumers.get(index)?.blocked(wantedGrant)
+  }
+
   /** Handles an `uploaded` message. */
   end(index: Term): void {
     this.#consumers.get(index)?.end()
@@ -141,15 +148,16 @@ export class IncomingUploads {
 
   /** Acknowledging what has been read makes a caller that forwards the upload read more, which is progress there too. */
   #report(index: number): void {
-    const now = this.#clock.now()
+    const now = this.#budget.clock.now()
     if (now - (this.#reportedAt.get(index) ?? Number.NEGATIVE_INFINITY) < PROGRESS_INTERVAL_MS) return
     this.#reportedAt.set(index, now)
-    this.#pull?.(index, this.#consumers.get(index)?.takeReadCount() ?? 0)
+    // The caller's timeout still runs while the method works through the rest of an upload that has ended.
+    if (this.#consumers.get(index)?.acknowledge() !== true) this.#pull?.(index, 0)
   }
 
   #open(index: number): SourceReader {
-    const pull = (count?: number): void => this.#pull?.(index, count)
-    const consumer = new StreamConsumer({ acknowledge: pull, cancel: pull })
+    const pull = (count?: number, grant?: number): void => this.#pull?.(index, count, grant)
+    const consumer = new StreamConsumer({ acknowledge: pull, cancel: pull }, this.#budget, this.#maxItems)
     this.#consumers.set(index, consumer)
 
     // Unlike a generator, an interrupted upload fails every read, so that a second loop does not find it complete.

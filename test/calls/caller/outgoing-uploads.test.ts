@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { OutgoingUploads } from '../../../src/calls/caller/outgoing-uploads.ts'
 import type { CallTransport } from '../../../src/calls/protocol/transport.ts'
 import { CHUNK, MAX_UPLOADS, UPLOADED } from '../../../src/calls/protocol/wire.ts'
-import { WINDOW_BYTES, WINDOW_ITEMS } from '../../../src/calls/streams/flow-control.ts'
+import { WINDOW_BYTES, WINDOW_ITEMS } from '../../../src/calls/streams/window.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import type { TypeRegistry } from '../../../src/erlang/term/type-registry.ts'
 
@@ -26,7 +26,8 @@ function numbers(count = Number.POSITIVE_INFINITY) {
 function upload(...args: unknown[]) {
   const transport = { send: vi.fn(), notify: vi.fn(), whenWritable: () => undefined }
   const owner = { uploadProgressed: vi.fn(), uploadFailed: vi.fn() }
-  const uploads = new OutgoingUploads(args, transport as unknown as CallTransport, NO_TYPES, owner, WINDOW_BYTES)
+  const limits = { readAhead: WINDOW_ITEMS, readAheadBytes: WINDOW_BYTES }
+  const uploads = new OutgoingUploads(args, transport as unknown as CallTransport, NO_TYPES, owner, limits)
   const pull = (...request: Term[]): Promise<void> => {
     uploads.pull(PROVIDER, CALL_ID, request)
     return setImmediate()

@@ -7,7 +7,9 @@ function setup(count: number, kind = 'iterable') {
   const clock = new FakeClock()
   const pulls: [index: number, count: number | undefined][] = []
   const headers = Array.from({ length: count }, (_, index) => ({ index, kind }))
-  const uploads = new IncomingUploads(new Array(count).fill(null), headers, clock, (i, read) => pulls.push([i, read]))
+  const uploads = new IncomingUploads(new Array(count).fill(null), headers, { clock, freeBytes: 0 }, 64, (i, read) =>
+    pulls.push([i, read]),
+  )
   const read = (index: number) => (uploads.args[index] as AsyncIterator<unknown>).next()
   return { clock, pulls, read, uploads }
 }

@@ -6,6 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it, vi } from 'vitest'
+import { systemClock } from '../../../src/base/clock.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { StreamConsumer } from '../../../src/calls/streams/flow-control.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
@@ -219,7 +220,7 @@ describe('a stream', () => {
   })
 
   it('does not buffer items beyond its window', () => {
-    const consumer = new StreamConsumer({ acknowledge() {}, cancel() {} })
+    const consumer = new StreamConsumer({ acknowledge() {}, cancel() {} }, { clock: systemClock, freeBytes: 0 }, 8192)
     const accepted = Array.from({ length: 100 }, (_, i) => consumer.push([i], 1) === undefined)
 
     expect(accepted.filter(Boolean)).toHaveLength(64)
@@ -270,30 +271,6 @@ describe('a stream over a connection that is full for a while', () => {
     cluster.resume(caller)
 
     expect(await stream.next()).toEqual({ done: true, value: undefined })
-  })
-})
-
-describe('readAhead', () => {
-  it('widens the window in items, but not in bytes', async () => {
-    const [caller, provider] = (await clusterOf(2)).nodes
-    let produced = 0
-    async function* read(size: number) {
-      for (produced = 1; ; produced++) yield new Uint8Array(size)
-    }
-    provider.expose({ feed: { read } })
-    const remote = caller.proxy<{ read: typeof read }>('feed', { readAhead: 500 })
-
-    for (const [size, count] of [
-      [1, 500],
-      [65_536, 16],
-    ] as const) {
-      const stream = await remote.read(size)
-      await vi.waitFor(() => expect(produced).toBe(count), 10_000)
-      await roundTrip(caller)
-      expect(produced).toBe(count)
-      await stream.return?.()
-    }
-    for (const readAhead of [63, 8193]) expect(() => caller.proxy('feed', { readAhead })).toThrow('readAhead')
   })
 })
 
