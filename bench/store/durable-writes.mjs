@@ -63,7 +63,8 @@ async function measure() {
 
   console.log('| Nodes | Callers | Puts per second | CPU per put | Rate of today against it (range) | Target |')
   console.log('|---|--:|--:|--:|--:|---|')
-  for (const callers of [1, 64]) {
+  // Many callers come first, because the JIT compiler needs more puts than one caller makes while warming up.
+  for (const callers of [64, 1]) {
     const samples = new Map([...sides.keys()].map((name) => [name, /** @type {Sample[]} */ ([])]))
     for (let round = -WARM_UP_ROUNDS; round < Number(values.rounds); round++) {
       for (const [name, side] of sides) {
