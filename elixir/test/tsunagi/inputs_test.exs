@@ -77,7 +77,7 @@ defmodule Tsunagi.JS.InputsTest do
   test "a function transforms a file, with back-pressure both ways", context do
     assert JS.stream!({"streams.mjs", :upper}, [File.stream!("test/modules/package.json")], name: context.name)
            |> Enum.to_list() ==
-             [~s({ "TYPE": "COMMONJS" }\n)]
+             ["{\n", ~s(  "TYPE": "COMMONJS"\n), "}\n"]
 
     lines = numbers(1_000_000) |> Stream.map(&String.duplicate("#{rem(&1, 10)}", 1000))
     [line] = JS.stream!({"streams.mjs", :upper}, [lines], name: context.name) |> Enum.take(1)

@@ -10,7 +10,13 @@ defmodule Tsunagi.LanesTest do
 
   defp hold(actor) do
     parent = self()
-    pid = spawn(fn -> Lanes.run(actor, 30_000, &(send(parent, {self(), &1}) && Process.sleep(:infinity))) end)
+
+    report = fn lane ->
+      send(parent, {self(), lane})
+      Process.sleep(:infinity)
+    end
+
+    pid = spawn(fn -> Lanes.run(actor, 30_000, report) end)
     on_exit(fn -> Process.exit(pid, :kill) end)
     pid
   end
