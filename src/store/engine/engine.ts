@@ -280,7 +280,7 @@ export interface EngineOptions {
   /** The data directory. If undefined, data is kept only in memory. */
   readonly directory: string | undefined
   /**
-   * Whether to call `fdatasync` before a write is acknowledged. Otherwise the operating system writes it to the disk
+   * Whether to flush the log before a write is acknowledged. Otherwise the operating system writes it to the disk
    * later.
    */
   readonly sync: boolean

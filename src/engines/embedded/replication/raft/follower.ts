@@ -96,7 +96,7 @@ export class Follower {
     const { bytes } = log
     this.appendAll(entries)
     this.#matchIndex = Math.max(this.#matchIndex ?? 0, previous.sequence + entries.length)
-    this.replies.received(append.canWait, log.bytes - bytes)
+    this.replies.received(append.canWait, log.bytes - bytes, replica.counts)
     replica.allIndex = append.allIndex
     this.#leaderCommit = append
     this.#followCommit()

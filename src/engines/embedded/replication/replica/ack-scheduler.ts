@@ -2,8 +2,8 @@
 const MAX_UNACKNOWLEDGED_BYTES = 1024 * 1024
 
 /**
- * Decides when a follower acknowledges appends: at the end of the turn if the leader is waiting, and otherwise together
- * with the next requested acknowledgment, at the latest on the next heartbeat.
+ * Decides when a follower acknowledges appends. If the leader is waiting, it acknowledges entries once they are stored,
+ * and a heartbeat at the end of the turn. Otherwise, the next requested acknowledgment covers them.
  */
 export class AckScheduler {
   /** An acknowledgment must be sent at the end of this turn. */
@@ -12,12 +12,16 @@ export class AckScheduler {
   #isAwaited = false
   #bytes = 0
 
-  /** Records an append that carried `bytes` of log entries. For `canWait`, see `Append`. */
-  received(canWait: boolean | undefined, bytes: number): void {
+  /**
+   * Records an append that carried `bytes` of log entries. For `canWait`, see `Append`.
+   *
+   * @param isStoring whether {@link stored} will be called for its entries
+   */
+  received(canWait: boolean | undefined, bytes: number, isStoring = false): void {
     this.#bytes += bytes
     if (canWait && this.#bytes < MAX_UNACKNOWLEDGED_BYTES) return
     this.#isAwaited = true
-    this.isDue = true
+    if (!isStoring || bytes <= 0) this.isDue = true
   }
 
   /** Called when more of the leader's log has been stored locally. */

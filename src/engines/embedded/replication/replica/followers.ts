@@ -304,7 +304,8 @@ export class FollowerProgress {
       this.#sent.push({ lastIndex: this.#nextIndex - 1, bytes })
       this.#sentBytes += bytes
       yield this.#append(head, previous, entries, heartbeatDue)
-      heartbeatDue = false
+      // A voter replies to entries once it has stored them. On a slow disk, only an empty append renews the lease in time.
+      heartbeatDue &&= this.isVoter
     }
 
     const mustReply = heartbeatDue || (this.#isProbing && this.#probeDue)
@@ -356,10 +357,14 @@ export class FollowerProgress {
     return this.#knownCommit < head.commitIndex || this.#waitsForOwnWrite(head)
   }
 
-  /** Whether one of the follower's own requests is waiting for a new commit index. */
+  /**
+   * Whether one of the follower's own requests is waiting for a new commit index. That includes `commitIfStored`: once
+   * the leader has saved the entry, the follower can commit it without a round trip after its own save.
+   */
   #waitsForOwnWrite({ commitIndex, allIndex }: AppendHead): boolean {
     const { all, commit } = this.#requested
-    return this.#knownCommit < Math.min(commitIndex, commit) || this.#sentAll < Math.min(allIndex, all)
+    const reachable = Math.max(commitIndex, Math.min(this.commitIfStored ?? 0, this.sentIndex))
+    return this.#knownCommit < Math.min(reachable, commit) || this.#sentAll < Math.min(allIndex, all)
   }
 
   get #knownCommit(): number {

@@ -94,7 +94,8 @@ describe('a follower', () => {
     a.isDiskSlow = true
     expect(a.receive('b', voteRequest('2b'))).toEqual([])
     expect(a.completeSave()).toMatchObject([{ kind: 'vote', granted: true }])
-    expect(a.receive('b', append('2b', '1b:3', { entries: entries('2b:4') }))).toMatchObject([{ matchIndex: 3 }])
+    expect(a.receive('b', append('2b', '1b:3', { entries: entries('2b:4') }))).toEqual([])
+    expect(a.receive('b', append('2b', '2b:4'))).toMatchObject([{ matchIndex: 3 }])
     expect(a.completeSave()).toMatchObject([{ matchIndex: 4 }])
   })
 

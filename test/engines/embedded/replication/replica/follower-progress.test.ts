@@ -242,11 +242,29 @@ it('a rejection that answers no probe never causes a snapshot', () => {
   expect(send()).toMatchObject([{ kind: 'append' }])
 })
 
-it('a member infers a commit from an empty append too, and is sent none just to that end', () => {
+it('a voter infers a commit from an empty append too, and is sent none just to that end', () => {
+  const { follower, grow, send } = setUp()
+  grow()
+  send()
+  follower.commitIfStored = 11
+  expect([send(), send({}, true), send({ commitIndex: 11 })].map(({ length }) => length)).toEqual([0, 1, 0])
+})
+
+it('a voter that waits for its own write hears of the save on the leader, instead of the commit', () => {
   const { follower, grow, send } = setUp()
   grow()
   follower.requested(11, false)
   send()
   follower.commitIfStored = 11
-  expect([send(), send({}, true), send({ commitIndex: 11 })].map(({ length }) => length)).toEqual([0, 1, 0])
+  expect([send(), send(), send({ commitIndex: 11 })]).toMatchObject([[{ entries: [], commitIfStored: 11 }], [], []])
+})
+
+it.each([
+  ['voter', [1, 0]],
+  ['learner', [1]],
+])('a heartbeat to a %s that coincides with an entry takes appends with %j entries', (role, counts) => {
+  const { follower, grow, send } = setUp()
+  follower.isVoter = role === 'voter'
+  grow()
+  expect(send({}, true).map(({ entries }) => entries.length)).toEqual(counts)
 })
