@@ -43,7 +43,7 @@ function defineTests(): void {
     const output = await run(`npm pack --silent --ignore-scripts --pack-destination ${work}`, top)
     tarball = join(work, output.at(-1)!)
   }, TIMEOUT_MS)
-  afterAll(() => rmSync(work, { recursive: true, force: true }))
+  afterAll(() => rmSync(work, { recursive: true, force: true }), TIMEOUT_MS)
 
   describe.each(frameworks)('$name', { timeout: TIMEOUT_MS, retry: 0 }, ({ name, lib, devFlags, startFlags }) => {
     let example: Example

@@ -167,6 +167,13 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
 
     it.each(Object.keys(MODELS) as Model[])('shares entries and their revalidation, with %s', async (model) => {
       const { servers } = await startPair(model)
+      // A page that the build prerendered outlives the revalidation of another page, but not that of its tag.
+      const built = await sharedStamp(servers, '/item/built')
+      const tea = await sharedStamp(servers, '/item/tea')
+      await post(servers[0], 'revalidate', { path: '/item/tea' })
+      await sharedStamp(servers, '/item/tea', tea)
+      expect(await sharedStamp(servers, '/item/built')).toBe(built)
+
       for (const { path, tag } of CASES.filter((it) => it.model === model)) {
         let stamp = await sharedStamp(servers, path)
         for (const server of servers) {
@@ -178,14 +185,7 @@ export function describeNextCache(installed: () => Example, timeout: number): vo
         await sharedStamp(servers, path.startsWith('/api') ? `${path}?id=${LONG_ID}` : `/item/${LONG_ID}`)
       }
 
-      // A page that the build prerendered is shared too, and outlives the revalidation of another page.
-      // Its tag is stale by now, and a stale page would be replaced in the background.
-      await post(servers[0], 'revalidate', { tag: 'item', profile: { expire: 0 }, isAwaited: true })
-      const built = await sharedStamp(servers, '/item/built')
-      const tea = await sharedStamp(servers, '/item/tea')
-      await post(servers[0], 'revalidate', { path: '/item/tea' })
-      await sharedStamp(servers, '/item/tea', tea)
-      expect(await sharedStamp(servers, '/item/built')).toBe(built)
+      await sharedStamp(servers, '/item/built', built)
       expect(servers.flatMap(logOf).filter((line) => /error|⨯/i.test(line))).toEqual([])
     })
 

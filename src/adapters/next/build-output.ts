@@ -6,7 +6,7 @@
 //
 // A route's cache key is `/route-cache/KIND/HASH/$PATH`, and its `.meta` file repeats that key.
 import { createHash } from 'node:crypto'
-import { readFileSync, statSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
 import type { Durations, RouteRequest } from './cache.ts'
@@ -25,7 +25,7 @@ interface Meta {
 export class BuildOutput {
   /** The same in every copy of the build. `BUILD_ID` alone is not enough, because some applications make it constant. */
   readonly id: string
-  /** When the build began to prerender, by the clock of the machine that built it. */
+  /** When the build began, by the clock of the machine that built it. Copying the files can reset their times. */
   readonly builtAt: number
   /** The application's `cacheLife` profiles. */
   readonly profiles: Readonly<Record<string, Durations>>
@@ -33,14 +33,14 @@ export class BuildOutput {
   readonly #routes = new MemoryCache<IncrementalEntry>()
 
   constructor(serverDistDir: string) {
-    const manifestFile = join(serverDistDir, '../required-server-files.json')
-    const manifest = readFileSync(manifestFile, 'utf8')
+    const manifest = readFileSync(join(serverDistDir, '../required-server-files.json'), 'utf8')
+    const { env, cacheLife = {} } = JSON.parse(manifest).config
     this.id = createHash('sha256')
       .update(manifest)
       .update(readFileSync(join(serverDistDir, '../BUILD_ID')))
       .digest('base64url')
-    this.builtAt = statSync(manifestFile).mtimeMs
-    this.profiles = JSON.parse(manifest).config.cacheLife ?? {}
+    this.builtAt = Number.parseInt(env?.NEXT_TSUNAGI_BUILD, 10) || 0
+    this.profiles = cacheLife
     this.#serverDistDir = serverDistDir
   }
 

@@ -12,6 +12,7 @@ import { withNode } from '../../base/node-argument.ts'
 import { checkPackage, requireOptional } from '../../base/optional-package.ts'
 import { instance, integer, resolveOptions } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
+import { wallClock } from '../../base/timers.ts'
 import type { TsunagiNode } from '../../index.ts'
 import { NOT_OPEN, OPEN_CACHE } from './cache.ts'
 import { SharedCache } from './shared-cache.ts'
@@ -69,8 +70,8 @@ export function withSharedCache<Config extends object>(config: Config): Config {
     ...external,
     cacheHandler: join(import.meta.dirname, 'incremental-handler.js'),
     cacheHandlers: { default: useCache, remote: useCache, ...own.cacheHandlers },
-    // The build records its config, so this tells builds apart even if they have the same `BUILD_ID`.
-    env: { ...own.env, NEXT_TSUNAGI_BUILD: randomUUID() },
+    // The build records its config, so this dates it, and tells it apart from others with the same `BUILD_ID`.
+    env: { ...own.env, NEXT_TSUNAGI_BUILD: `${wallClock()}:${randomUUID()}` },
   }
 }
 

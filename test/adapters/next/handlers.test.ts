@@ -1,7 +1,7 @@
 /** @module-tag slow */
 // Calls the handlers as Next.js does. `test/frameworks` runs them in Next.js itself.
 import { randomUUID } from 'node:crypto'
-import { mkdirSync, mkdtempSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -36,13 +36,16 @@ afterEach(() => {
   vi.unstubAllEnvs()
 })
 
-/** Writes a build's output, and returns its `server` folder. */
+/** Writes a build's output, and returns its `server` folder. Its files are new, as they are after a copy. */
 function createBuild(builtAt = Date.now() - HOUR_MS): string {
   const folder = mkdtempSync(join(tmpdir(), 'tsunagi-next-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
   const meta = (path: string, more = {}, isFallback = false) =>
     JSON.stringify({ routeCache: { key: keyOf(path), isFallback }, ...more })
-  const config = { env: { build: randomUUID() }, cacheLife: { max: MAX, never: { expire: 0 } } }
+  const config = {
+    env: { NEXT_TSUNAGI_BUILD: `${builtAt}:${randomUUID()}` },
+    cacheLife: { max: MAX, never: { expire: 0 } },
+  }
   const files = {
     BUILD_ID: 'constant',
     'required-server-files.json': JSON.stringify({ config }),
@@ -61,7 +64,6 @@ function createBuild(builtAt = Date.now() - HOUR_MS): string {
   for (const [name, content] of Object.entries(files)) {
     mkdirSync(dirname(join(folder, name)), { recursive: true })
     writeFileSync(join(folder, name), content)
-    utimesSync(join(folder, name), builtAt / 1000, builtAt / 1000)
   }
   return join(folder, 'server')
 }
@@ -388,6 +390,8 @@ describe('withSharedCache', () => {
       cacheHandlers: { default: expect.stringContaining('use-cache-handler'), remote: 'own.js' },
     })
     expect(withSharedCache(own)).not.toEqual(withSharedCache(own))
+    const before = Date.now()
+    expect(Number.parseInt(withSharedCache(own).env.NEXT_TSUNAGI_BUILD, 10)).toBeGreaterThanOrEqual(before)
   })
 
   it("leaves Next.js's own cache in development", async () => {
