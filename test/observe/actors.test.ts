@@ -40,7 +40,7 @@ describe('the actors section', () => {
   it('tells a host without live actors from nodes that host nothing, and drops a lost host', () => {
     const cluster = new FakeCluster()
     cluster.report('a@h', ['b@h', 'c@h'], { actors: { classes: [], slowest: [] } })
-    cluster.report('b@h', ['a@h'], { actors: null })
+    cluster.report('b@h', ['a@h'], { actors: { classes: [], slowest: [] } })
     expect(countActors(cluster.model)).toBe(null)
 
     cluster.report('c@h', ['a@h'], rooms(0, 0, [slow('x', 5)]))

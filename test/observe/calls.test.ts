@@ -108,39 +108,23 @@ describe('a provider', () => {
   })
 })
 
-describe('the calls section', () => {
-  const pay = (counts: Partial<MethodCounts>) => ({
-    calls: [{ module: 'shop', method: 'pay', isActor: false, ...NO_CALLS, latency: [], totalMs: 0, ...counts }],
+it('the calls section merges providers, and shows the broken one', () => {
+  const pay = (counts: Partial<MethodCounts>) => {
+    const method = { module: 'shop', method: 'pay', isActor: false, ...NO_CALLS, latency: [], totalMs: 0 }
+    return { calls: { seconds: 10, targets: [{ ...method, ...counts }] } }
+  }
+  const cluster = new FakeCluster()
+  cluster.report('a@h', ['b@h'], pay({ ok: 80, expected: 10, latency: [0, 90], totalMs: 90 }))
+  cluster.report('b@h', ['a@h'], pay({ error: 10, latency: [0, 0, 0, 0, 10], totalMs: 100 }))
+  expect(buildCalls(cluster.model).modules[0]).toMatchObject({
+    methods: [{ name: 'pay', providers: 2, rate: 10, errors: 0.1, meanMs: 1.9, p99Ms: 10 }],
+    providers: [
+      { node: 'a@h', rate: 9, errors: 0, p99Ms: 1 },
+      { node: 'b@h', rate: 1, errors: 1 },
+    ],
   })
 
-  it('counts the first calls of a new module, but not the old calls of one that returns', () => {
-    const cluster = new FakeCluster()
-    const rates = [{ calls: [] }, pay({ ok: 100 }), { calls: [] }, pay({ ok: 150 })].map((report) => {
-      cluster.now += 50_000
-      cluster.report('a@h', [], report)
-      return buildCalls(cluster.model).modules[0]?.methods[0]?.rate
-    })
-    expect(rates).toEqual([undefined, 2, undefined, 1])
-  })
-
-  it('merges providers, shows the broken one, and forgets calls after a minute', () => {
-    const cluster = new FakeCluster()
-    const reportAfter = (ms: number) => {
-      cluster.now += ms
-      cluster.report('a@h', ['b@h'], pay({ ok: 1080, expected: 10, latency: [1000, 90], totalMs: 190 }))
-      cluster.report('b@h', ['a@h'], pay({ error: 10, latency: [0, 0, 0, 0, 10], totalMs: 100 }))
-      return buildCalls(cluster.model).modules[0]
-    }
-    cluster.report('a@h', ['b@h'], pay({ ok: 1000, latency: [1000], totalMs: 100 }))
-    cluster.report('b@h', ['a@h'], pay({}))
-
-    expect(reportAfter(10_000)).toMatchObject({
-      methods: [{ name: 'pay', providers: 2, rate: 10, errors: 0.1, meanMs: 1.9, p99Ms: 10 }],
-      providers: [
-        { node: 'a@h', rate: 9, errors: 0, p99Ms: 1 },
-        { node: 'b@h', rate: 1, errors: 1 },
-      ],
-    })
-    expect(reportAfter(55_000)?.methods).toMatchObject([{ rate: 0, errors: null, p99Ms: null }])
-  })
+  cluster.report('a@h', ['b@h'], pay({}))
+  cluster.report('b@h', ['a@h'], pay({}))
+  expect(buildCalls(cluster.model).modules[0]?.methods).toMatchObject([{ rate: 0, errors: null, p99Ms: null }])
 })

@@ -46,10 +46,10 @@ export function makeReport(
     servers: [],
     topicRates: [],
     samples: null,
-    vitals: loopDelay > SLOW_EVENT_LOOP_MS ? blockedVitals(loopDelay) : null,
-    actors: null,
+    vitals: makeVitals(loopDelay, startedAt),
+    actors: { classes: [], slowest: [] },
     calls: null,
-    responses: null,
+    responses: { seconds: 1, targets: [] },
     ...more,
   }
 }
@@ -65,9 +65,11 @@ interface MadeOf
   readonly expires?: number
 }
 
-function blockedVitals(longestMs: number): Report['vitals'] {
+function makeVitals(longestMs: number, startedAt: number): Report['vitals'] {
   const lists = { supplies: [], shortages: [], losses: [], relapses: [], conditions: [], notices: [] }
-  return { ...lists, clockSetAt: null, onsets: {}, blocking: { longestMs, share: 0.5, since: 1 } }
+  const blocking =
+    longestMs > SLOW_EVENT_LOOP_MS ? { longestMs, share: 0.5, since: 1 } : { longestMs: 0, share: 0, since: null }
+  return { ...lists, clockSetAt: startedAt, onsets: {}, blocking }
 }
 
 function makeLink(link: LinkOverrides): LinkReport {

@@ -1,19 +1,19 @@
 import { setImmediate } from 'node:timers/promises'
 import { onTestFinished } from 'vitest'
 import type { TsunagiNode } from '../../src/index.ts'
-import { FakeClock, startCluster } from '../../src/testing/index.ts'
+import { FakeClock, startCluster, type TestClusterOptions } from '../../src/testing/index.ts'
 
 const STEP_MS = 250
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 
 /** Two nodes on a fake clock. */
-export async function openScene() {
+export async function openScene(options: TestClusterOptions = {}) {
   const warnings: string[] = []
   const errors: string[] = []
   const appendTo = (lines: string[]) => (_data: object, message: string) => void lines.push(message)
   const logger = { ...SILENT, warn: appendTo(warnings), error: appendTo(errors) }
   const clock = new FakeClock()
-  const cluster = await startCluster(2, { clock, logger })
+  const cluster = await startCluster(2, { ...options, clock, logger })
   const [a, b] = cluster.nodes
 
   /** Advances the clock, and calls `everySecond` without awaiting it. */

@@ -33,6 +33,11 @@ export interface ResponseCounts extends Readonly<Record<CallerOutcome, number>>,
   readonly method: string
 }
 
+/** Identifies a target. */
+export function targetKey({ kind, method, module }: ResponseCounts): string {
+  return JSON.stringify([kind, module, method])
+}
+
 interface Target {
   readonly name: Pick<ResponseCounts, 'kind' | 'module' | 'method'>
   readonly outcomes: Record<CallerOutcome, number>

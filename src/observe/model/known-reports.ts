@@ -1,7 +1,5 @@
 import type { ActorsReport } from '../../actors/host/report.ts'
-import { setLatest } from '../../base/maps.ts'
 import { isCliNode } from '../../base/node-name.ts'
-import { CALL_RESULTS, MAX_MEASURED_METHODS, type MethodCounts, methodKey } from '../../calls/protocol/call-stats.ts'
 import { computeSample, mapTraffic, perSecond, type Reading, TrafficMeter } from '../report/meters.ts'
 import type { ActorLoad } from '../schema/actors-view.ts'
 import type {
@@ -12,7 +10,6 @@ import type {
   PubSubReport,
   RefusalReport,
   Report,
-  ResponsesReport,
   Sample,
   ServerReport,
   StoreReport,
@@ -21,10 +18,6 @@ import type {
 } from '../schema/report.ts'
 import type { CertificateView, LinkView, PubSubNode, TopicView, TopologyView, Traffic } from '../schema/view.ts'
 import type { NodeDescription, NodeFacts } from './node-description.ts'
-
-/** Long enough to give a rarely called method an error share and a latency. */
-const CALL_WINDOW_MS = 60_000
-const BASELINE_INTERVAL_MS = 10_000
 
 /** A pub/sub on one node. */
 export interface KnownPubSub {
@@ -50,11 +43,13 @@ export class KnownReports {
   topologies: readonly TopologyView[] = []
   pubsubs: readonly KnownPubSub[] = []
   readonly actors = new KnownActors()
-  readonly calls = new KnownCalls()
+  /** The calls that the node has served and made recently. */
+  calls: Report['calls'] = null
+  responses: Report['responses'] | undefined
   stores: readonly StoreReport[] = []
   /** When the node last reported its stores. */
   storesAt = 0
-  /** Undefined before the first report, and for nodes that do not report vitals. */
+  /** Undefined before the first report. */
   vitals: VitalsReport | undefined
   /** Disconnected peers and failures, from the node's last report. */
   departures: readonly DepartureReport[] = []
@@ -96,7 +91,8 @@ export class KnownReports {
     this.#applyParts(report, now)
     this.#applyHealth(report)
     this.actors.apply(report)
-    this.calls.apply(report)
+    if (isNewRun || report.calls !== null) this.calls = report.calls
+    this.responses = report.responses
 
     const links = report.links.map((link) => this.#toLinkView(link))
     const processes = report.processes === null ? undefined : { ...report.processes, node: this.#name }
@@ -152,7 +148,7 @@ export class KnownReports {
       cpu: this.#sample?.cpu ?? null,
       processes: { ...processes, runQueue: null },
       os,
-      supplies: vitals?.supplies ?? [],
+      supplies: vitals.supplies,
       listening: listening === null ? [] : [listening],
       servesEpmd,
       certificates: [...own, ...presented],
@@ -200,7 +196,7 @@ export class KnownReports {
     this.failures = failures
     this.servers = servers
     this.topicRates = topicRates
-    this.vitals = vitals ?? undefined
+    this.vitals = vitals
   }
 
   #toKnownPubSub(pubsub: PubSubReport, at: number): KnownPubSub {
@@ -258,54 +254,15 @@ class KnownActors {
     const previous = this.#previous
     if (at === previous?.at) return
 
-    const classes = actors?.classes ?? []
+    const { classes } = actors
     const seconds = (at - (previous?.at ?? at)) / 1000
     this.classes = classes.map((it) => ({
       ...it,
       turns: perSecond(it.turns - (previous?.turns.get(it.name) ?? 0), seconds),
     }))
-    this.slowest = actors?.slowest ?? []
+    this.slowest = actors.slowest
     this.#previous = { at, turns: new Map(classes.map(({ name, turns }) => [name, turns])) }
   }
-}
-
-/** The recent calls of one node, computed from the counters in its reports. */
-class KnownCalls {
-  /** How much each counter has grown during {@link KnownCalls.seconds}. Undefined if the node has reported none. */
-  methods: readonly MethodCounts[] | undefined
-  seconds = 0
-  /** The calls that the node has made. Undefined if it does not measure them. */
-  responses: ResponsesReport | undefined
-  #run: string | undefined
-  /** Earlier counters, oldest first. */
-  #baselines: { readonly at: number; readonly counts: Map<string, MethodCounts> }[] = []
-
-  apply({ at, calls, responses, run }: Pick<Report, 'at' | 'calls' | 'responses' | 'run'>): void {
-    this.responses = responses ?? undefined
-    if (run !== this.#run) this.methods = undefined
-    if (run !== this.#run || at < (this.#baselines.at(-1)?.at ?? at)) this.#baselines = []
-    this.#run = run
-    if (calls === null) return
-
-    // Withdrawn methods are carried over, because they return with their old counters.
-    const latest = this.#baselines.at(-1)
-    const current = { at, counts: new Map(latest?.counts) }
-    for (const counts of calls) setLatest(current.counts, methodKey(counts), counts, MAX_MEASURED_METHODS + 1)
-
-    this.#baselines = this.#baselines.filter((it) => it === latest || at - it.at <= CALL_WINDOW_MS)
-    if (latest === undefined || at - latest.at >= BASELINE_INTERVAL_MS) this.#baselines.push(current)
-
-    const [oldest = current] = this.#baselines
-    this.seconds = (at - oldest.at) / 1000
-    this.methods = calls.map((counts) => subtract(counts, oldest.counts.get(methodKey(counts))))
-  }
-}
-
-function subtract(counts: MethodCounts, before: MethodCounts | undefined): MethodCounts {
-  if (before === undefined) return counts
-  const growth = { ...counts, latency: counts.latency.map((count, i) => Math.max(0, count - (before.latency[i] ?? 0))) }
-  for (const key of [...CALL_RESULTS, 'totalMs'] as const) growth[key] = Math.max(0, counts[key] - before[key])
-  return growth
 }
 
 function rounded(rate: number): number {

@@ -97,7 +97,7 @@ const REPORT: Rule<Report> = {
     notices: redactCondition,
   },
   actors: { classes: { name: true }, slowest: { class: true, method: true } },
-  calls: { module: true, method: true },
+  calls: { targets: { module: true, method: true } },
   responses: { targets: redactTarget },
 }
 

@@ -1,7 +1,7 @@
 import { conditionDefinition, DATA_LOSS_TTL_MS } from '../../base/condition-kinds.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
-import { interleaveKinds } from '../report/condition-reports.ts'
+import { interleaveKinds } from '../report/page-order.ts'
 import type { Notice, ProblemKind } from '../schema/view.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
 

@@ -4,7 +4,7 @@ import { getOrAdd } from '../../base/maps.ts'
 import { type MethodCounts, methodKey } from '../../calls/protocol/call-stats.ts'
 import { FAILING_METHOD_ADVICE } from '../../calls/provider/served-observer.ts'
 import type { ExceptionLog } from '../../erlang/peers/exception-log.ts'
-import type { ResponseCounts } from '../../erlang/process/response-times.ts'
+import { type ResponseCounts, targetKey } from '../../erlang/process/response-times.ts'
 
 const FAILING_PERCENT = 25
 /** Longer than a failover or a restart of something that the method depends on. */
@@ -66,16 +66,11 @@ export class ErrorRates {
     }
 
     // Only the caller can tell a timeout from a deliberate abort.
-    for (const { error, expected, kind, method, module, ok, timeout } of made) {
+    for (const counts of made) {
+      const { error, expected, kind, method, module, ok, timeout } = counts
       if (kind !== 'module' && kind !== 'actor') continue
       const current = { calls: ok + expected + error + timeout, errors: timeout, unexpected: 0 }
-      this.#checkMethod(
-        'rising-timeouts',
-        JSON.stringify([kind, module, method]),
-        `${module}.${method}()`,
-        current,
-        now,
-      )
+      this.#checkMethod('rising-timeouts', targetKey(counts), `${module}.${method}()`, current, now)
     }
     this.#checkedAt = now
   }

@@ -22,3 +22,14 @@ export function toPage<T extends object>(
   const total = gaps.length === 0 ? matches.length : null
   return { items: matches.slice(0, limit), total, more: matches.length > limit, gaps }
 }
+
+/** Lets the kinds take turns, so that one kind with many items cannot push the others past a limit. */
+export function interleaveKinds<T extends { readonly kind: string }>(items: readonly T[]): T[] {
+  const counts = new Map<string, number>()
+  const ranked = items.map((item) => {
+    const rank = counts.get(item.kind) ?? 0
+    counts.set(item.kind, rank + 1)
+    return { item, rank }
+  })
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ item }) => item)
+}

@@ -3,6 +3,7 @@ import { arch, availableParallelism, hostname, platform, release } from 'node:os
 import { resolve } from 'node:path'
 import { cpuUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
+import type { ActiveCondition, ActiveNotice } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { readMemoryUsage } from '../../base/heap.ts'
 import { isCliNode, isOnThisMachine } from '../../base/node-name.ts'
@@ -13,47 +14,36 @@ import type { Topology } from '../../cluster/topology.ts'
 import { isInDeployGrace } from '../../cluster/topology-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
+import { CALL_OUTCOMES } from '../../erlang/process/response-times.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { LinkInfo } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
 import {
-  type FailureReport,
   type LinkReport,
-  MAX_EXPLANATION_LENGTH,
   type NodeReport,
   type ProcessesReport,
   type PubSubReport,
   REPORT_LIMITS,
   REPORT_VERSION,
   type Report,
+  reportShape,
   type StoreReport,
   type TopologyReport,
-  truncateReason,
   type VitalsReport,
 } from '../schema/report.ts'
 import type { ReportRequest } from '../schema/requests.ts'
-import { truncate } from '../schema/shape.ts'
+import { type Draft, truncate } from '../schema/shape.ts'
 import type { ProcessView, TopicView } from '../schema/view.ts'
 import { getAbsenceTracker } from './absences.ts'
 import { findBacklogs, formatPid, isInternalProcess, mailboxReports, shownNames } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
-import { conditionReports } from './condition-reports.ts'
 import { HIGH_LATENCY_MS } from './condition-start-times.ts'
 import { runGuarded } from './guard.ts'
 import { Journal, JournalWriter } from './journal.ts'
-import {
-  EventLoopMeter,
-  mapTraffic,
-  RoundTripMeter,
-  SAMPLE_INTERVAL_MS,
-  SampleRecorder,
-  TrafficMeter,
-  WallTime,
-} from './meters.ts'
+import { EventLoopMeter, RoundTripMeter, SAMPLE_INTERVAL_MS, SampleRecorder, TrafficMeter, WallTime } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
-import type { ResourceUsage } from './resource-usage.ts'
+import { interleaveKinds } from './page-order.ts'
 import { getVitals, isUnhealthyStore } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */
@@ -115,6 +105,7 @@ export class Reporter {
     this.#record()
   }
 
+  /** The report passes through its own shape, which alone decides how long each string and list may be. */
   report({ parts, run, revision, watched }: ReportRequest): Report {
     this.#requestedAt = internalsOf(this.node).clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
@@ -133,12 +124,14 @@ export class Reporter {
 
     this.#recordConditions(survey.top)
     const topologies = wants('topologies') ? node.topologies().map((it) => topologyReport(node, it, times)) : null
-    return {
+    const { responses, servedCalls } = getVitals(node)
+    const { seconds, targets } = responses.report()
+    const draft: Draft<Report> = {
       version: REPORT_VERSION,
       at: times.now,
       run: this.#run,
       node: this.#nodeReport(survey.whole ? survey.messages : null),
-      links: links.slice(0, REPORT_LIMITS.links),
+      links,
       linkCount: links.length,
       topologies: topologies && keepProblems(topologies, REPORT_LIMITS.topologies, (it) => it.errors.length > 0),
       processes: wants('processes') ? processesReport(node, survey.top, times) : null,
@@ -152,12 +145,13 @@ export class Reporter {
       mailboxes: mailboxReports(survey.top),
       servers: this.#busy.servers(REPORT_LIMITS.busiest),
       topicRates: this.#busy.topics(REPORT_LIMITS.busiest),
-      samples: wants('samples') ? [...this.#recorder.samples] : null,
+      samples: wants('samples') ? this.#recorder.samples : null,
       vitals: vitalsReport(node, times),
       actors: node.actors(),
-      calls: wants('calls') ? internalsOf(node).calls.stats.report() : null,
-      responses: getVitals(node).responses.report(),
+      calls: wants('calls') ? servedCalls.report() : null,
+      responses: { seconds, targets: targets.filter((it) => CALL_OUTCOMES.some((outcome) => it[outcome] > 0)) },
     }
+    return reportShape(draft, '')
   }
 
   /** Idempotent. */
@@ -174,7 +168,6 @@ export class Reporter {
   #nodeReport(mailbox: number | null): NodeReport {
     const { node } = this
     const { user, system } = cpuUsage()
-    const { rss, heapUsed, heapTotal, external } = readMemoryUsage()
     const { busy, idle } = this.#eventLoop.times
     const { processes, names } = node.counts
     const certificates = node.certificates()
@@ -189,19 +182,17 @@ export class Reporter {
       busyTime: busy,
       idleTime: idle,
       loopDelay: this.#eventLoop.delay ?? null,
-      memory: { rss, heapUsed, heapTotal, external },
+      memory: readMemoryUsage(),
       processes: { count: processes, names, mailbox },
       os: OS_INFO,
       listening: node.listening === undefined ? null : { ...node.listening, tls: certificates.length > 0 },
       servesEpmd: node.servesEpmd,
-      certificates: certificates
-        .slice(0, 10)
-        .map(({ subject, validFrom, expires, use }) => ({ subject: truncate(subject, 200), validFrom, expires, use })),
+      certificates,
       actions: this.actions,
     }
   }
 
-  #linkReports(): LinkReport[] {
+  #linkReports(): Draft<LinkReport>[] {
     const { linkHighWater } = internalsOf(this.node).limits
     const links = new Map(this.node.links().map((link) => [link.node, link]))
     const peers = this.node.peers().filter(({ node }) => !internalsOf(this.node).clusters.isForeign(node))
@@ -212,25 +203,21 @@ export class Reporter {
       const link = links.get(peer.node)
       const ends = internalsOf(this.node).linkTo(atom(peer.node))
       return {
+        ...peer,
         to: peer.node,
-        state: peer.state,
-        ours: peer.ours,
-        hidden: link === undefined ? null : link.nodeType === 'hidden',
-        dialled: peer.dialled ?? null,
+        hidden: link && link.nodeType === 'hidden',
         upSince: this.times.ago(peer.upFor),
-        address: link?.address ?? null,
-        isLocal: ends === undefined ? null : isOnThisMachine(ends),
-        wantedBy: peer.wantedBy.slice(0, 20).map((it) => truncate(it, 100)),
-        ups: peer.ups,
+        address: link?.address,
+        isLocal: ends && isOnThisMachine(ends),
         retryAt: this.times.in(peer.retryIn),
         error: linkError(peer, this.times),
-        totals: link === undefined ? null : mapTraffic((key) => link[key]),
-        queuedBytes: link?.queuedBytes ?? null,
+        totals: link,
+        queuedBytes: link?.queuedBytes,
         full: link !== undefined && link.queuedBytes > linkHighWater,
-        rtt: this.#roundTrips.of(peer.node) ?? null,
+        rtt: this.#roundTrips.of(peer.node),
         silentSince: this.#silentSince(peer.node),
         verifiedAt: this.times.ago(this.#roundTrips.verifiedAgo(peer.node, peer.upFor)),
-        tls: tlsReport(link),
+        tls: link?.tls && { names: [], ...link.tls.peer, ...link.tls },
       }
     })
   }
@@ -306,78 +293,57 @@ function keepProblems<T>(items: readonly T[], limit: number, isProblem: (item: T
   return [...items.filter(isProblem), ...items.filter((it) => !isProblem(it))].slice(0, limit)
 }
 
-function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'departures' | 'refusals'> {
+function absenceReport(node: ObservedNode, times: WallTime): Draft<Pick<Report, 'departures' | 'refusals'>> {
   const { departures, refusals } = getAbsenceTracker(node)
-  const wallTime = (at: number): number => times.at(at)
   return {
     departures: keepProblems(departures, REPORT_LIMITS.departures, ({ left }) => !left).map((it) => {
       const heardAt = getVitals(node).heardAt(it.node)
-      return { ...it, at: wallTime(it.at), heardAt: heardAt === undefined ? null : wallTime(heardAt) }
+      return { ...it, at: times.at(it.at), heardAt: heardAt === undefined ? null : times.at(heardAt) }
     }),
-    refusals: refusals.map(({ at, node, reason }) => ({ node, at: wallTime(at), reason: truncateReason(reason) })),
+    refusals: refusals.map((it) => ({ ...it, at: times.at(it.at) })),
   }
 }
 
-function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
+function vitalsReport(node: ObservedNode, times: WallTime): Draft<VitalsReport> {
   const { blocking, clockSetAt, losses, onsets, relapses, shortages, supplies } = getVitals(node)
-  const { lastedMs, longestMs, share } = blocking
-  const path = (it: ResourceUsage): string => truncate(it.path, 300)
-  const period = (it: { readonly firstAt: number; readonly lastAt: number }) => {
-    return { firstAt: times.at(it.firstAt), lastAt: times.at(it.lastAt) }
-  }
+  const convert = (all: readonly (ActiveCondition | ActiveNotice)[]) =>
+    interleaveKinds(all).map((it) => ({ ...it, since: times.at(it.since) }))
 
   return {
     clockSetAt: times.at(clockSetAt),
-    onsets: Object.fromEntries(Array.from(onsets.all, ([condition, at]) => [truncate(condition, 320), times.at(at)])),
-    supplies: supplies.slice(0, REPORT_LIMITS.supplies).map((it) => ({ ...it, path: path(it) })),
-    shortages: shortages.slice(0, REPORT_LIMITS.supplies).map((it) => {
-      const fullAt = it.fullAt === undefined ? null : times.at(it.fullAt)
-      return { ...it, path: path(it), since: times.at(it.since), fullAt }
+    onsets: Object.fromEntries(Array.from(onsets.all, ([condition, at]) => [condition, times.at(at)])),
+    supplies,
+    shortages: shortages.map((it) => {
+      return { ...it, since: times.at(it.since), fullAt: it.fullAt === undefined ? null : times.at(it.fullAt) }
     }),
-    losses: losses.slice(0, REPORT_LIMITS.losses).map((it) => {
-      return { ...it, ...period(it), topic: it.topic === null ? null : truncateReason(it.topic) }
-    }),
-    relapses: relapses.slice(0, REPORT_LIMITS.relapses).map((it) => {
-      return { ...it, ...period(it), subject: truncate(it.subject, 300), until: times.at(it.until) }
-    }),
-    conditions: conditionReports(node.conditions.list(), times),
-    notices: conditionReports(node.conditions.notices(), times),
-    blocking: { longestMs, share, since: times.ago(lastedMs) },
+    losses: losses.map((it) => withPeriod(it, times)),
+    relapses: relapses.map((it) => ({ ...withPeriod(it, times), until: times.at(it.until) })),
+    conditions: convert(node.conditions.list()),
+    notices: convert(node.conditions.notices()),
+    blocking: { ...blocking, since: times.ago(blocking.lastedMs) },
   }
 }
 
-function failureReports(node: ObservedNode, times: WallTime): FailureReport[] {
+function failureReports(node: ObservedNode, times: WallTime): Report['failures'] {
   const { clock, processes } = internalsOf(node)
   const failures = processes.failures.current(clock.now())
-  return keepProblems(failures, REPORT_LIMITS.failures, ({ gaveUp }) => gaveUp).map((it) => ({
-    ...it,
-    reason: truncateReason(it.reason),
-    firstAt: times.at(it.firstAt),
-    lastAt: times.at(it.lastAt),
-  }))
+  return keepProblems(failures, REPORT_LIMITS.failures, ({ gaveUp }) => gaveUp).map((it) => withPeriod(it, times))
 }
 
-function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {
-  if (link?.tls === undefined) return null
-  const { cipher, peer, protocol } = link.tls
-  return {
-    protocol,
-    cipher,
-    subject: peer === undefined ? null : truncate(peer.subject, 200),
-    names: (peer?.names ?? []).slice(0, 20).map((name) => truncate(name, 200)),
-    expires: peer?.expires ?? null,
-  }
+/** Converts the start and the end of a period to timestamps. */
+function withPeriod<T extends { readonly firstAt: number; readonly lastAt: number }>(it: T, times: WallTime): T {
+  return { ...it, firstAt: times.at(it.firstAt), lastAt: times.at(it.lastAt) }
 }
 
 /** The last failed connection attempt, or else the reason the last link was lost. */
 function linkError({ error, lost }: PeerInfo, times: WallTime): LinkReport['error'] {
   const at = times.ago(lost?.ago)
-  if (error !== undefined) return { code: error.code, reason: truncateReason(error.reason), at }
+  if (error !== undefined) return { code: error.code, reason: error.reason, at }
   if (lost === undefined) return null
   return { code: lost.reason, reason: `the connection was lost: ${lost.reason}`, at }
 }
 
-function topologyReport(node: ObservedNode, topology: Topology, times: WallTime): TopologyReport {
+function topologyReport(node: ObservedNode, topology: Topology, times: WallTime): Draft<TopologyReport> {
   const { lastError, lastResult, name, schedule, state } = topology
   const up = new Set(node.nodes())
   const found = topology.nodes().filter((it) => !internalsOf(node).clusters.isForeign(it))
@@ -388,25 +354,19 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
   const isExcused = isInDeployGrace(topology) && ![...up].every(isCliNode)
 
   return {
-    name: truncate(name, 200),
-    strategy: truncate(schedule.strategy, 100),
+    name,
+    strategy: schedule.strategy,
     mode: schedule.mode,
     state: state === 'paused' ? 'paused' : 'running',
     interval: Number.isFinite(schedule.interval) ? schedule.interval : null,
     refreshedAt: times.ago(schedule.refreshedAgo),
     nextAt: times.in(schedule.nextIn),
-    found: found.slice(0, REPORT_LIMITS.names),
-    connected: connected.slice(0, REPORT_LIMITS.names),
-    missing: missing.slice(0, REPORT_LIMITS.names).map((it) => {
-      const error = node.lastError(it)
-      return { node: it, reason: error === undefined ? null : truncateReason(error.reason) }
-    }),
+    found,
+    connected,
+    missing: missing.map((it) => ({ node: it, reason: node.lastError(it)?.reason })),
     counts: { found: found.length, connected: connected.length, missing: missing.length },
-    errors: isExcused ? [] : errors.slice(0, 10).map((error) => truncateReason(errorMessage(error))),
-    rejected: (lastResult?.rejected ?? []).slice(0, 10).map(({ value, reason }) => ({
-      value: truncate(value, 200),
-      reason: truncateReason(reason),
-    })),
+    errors: isExcused ? [] : errors.map((error) => errorMessage(error)),
+    rejected: lastResult?.rejected ?? [],
   }
 }
 
@@ -414,7 +374,7 @@ function processesReport(node: ObservedNode, top: readonly ProcessInfo[], times:
   const names = shownNames(node)
   return {
     count: node.counts.processes,
-    names: names.slice(0, REPORT_LIMITS.registered),
+    names,
     nameCount: names.length,
     top: top.filter((info) => !isInternalProcess(info)).map((info) => processReport(info, times)),
   }
@@ -439,19 +399,8 @@ export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
 }
 
 function pubsubReport(pubsub: PubSub): PubSubReport {
-  const { delivered, dropped, published, received, retained, subscriptions, topics } = pubsub.stats
-  return {
-    name: pubsub.name,
-    engine: pubsub.engine,
-    subscriptions,
-    topics,
-    published,
-    received,
-    delivered,
-    droppedBy: { ...dropped },
-    retained,
-    top: findTopics(pubsub, REPORT_LIMITS.scan).slice(0, REPORT_LIMITS.topics),
-  }
+  const { engine, name, stats } = pubsub
+  return { ...stats, name, engine, droppedBy: { ...stats.dropped }, top: findTopics(pubsub, REPORT_LIMITS.scan) }
 }
 
 /** The matches among the first `scan` topics, those with the most subscriptions first. */
@@ -466,55 +415,30 @@ export function findTopics(pubsub: PubSub, scan: number, filter?: string): Omit<
   return found.sort((a, b) => b.subscribers - a.subscribers || (a.topic < b.topic ? -1 : 1))
 }
 
-function storeReport(store: Store): StoreReport {
-  const { role, loader, epoch, excluded = [], failure, missing, sequence, server, size, voters } = store.status
+function storeReport(store: Store): Draft<StoreReport> {
+  const { directory = '', engine, keep, members, name, stats, status } = store
+  const { excluded = [], failure, server } = status
   const functions = store.functions.list()
-
   // Locks last, because there can be many.
   const roles = [...store.roles].sort((a, b) => Number(a.kind === 'lock') - Number(b.kind === 'lock'))
+  const queues = queueCounters.get(store)?.()
+  const { code = '' } = (failure?.cause ?? {}) as NodeJS.ErrnoException
+
   return {
-    name: store.name,
-    engine: store.engine,
-    server: server === undefined ? null : truncateReason(server.address),
-    keep: store.keep,
-    role,
-    loader: loader ?? null,
-    epoch,
-    sequence,
-    size,
-    members: store.members.slice(0, REPORT_LIMITS.names),
-    voters: voters?.slice(0, REPORT_LIMITS.names) ?? null,
-    counts: store.stats,
-    functions: functions.slice(0, REPORT_LIMITS.functions).map(({ name, version, hash, state, error }) => ({
-      name: truncate(name, 255),
-      version: version === undefined ? '' : String(version),
-      hash,
-      state,
-      error: error === undefined ? null : truncate(error.message, 300),
-    })),
+    ...status,
+    name,
+    engine,
+    server: server?.address,
+    keep,
+    members,
+    counts: stats,
+    functions: functions.map((it) => ({ ...it, version: String(it.version ?? ''), error: it.error?.message })),
     functionCount: functions.length,
-    missing: missing === undefined ? null : truncate(missing, MAX_EXPLANATION_LENGTH),
     isSplit: failure?.code === 'ERR_STORE_SPLIT',
-    diskError: diskErrorReport(store),
-    roles: roles
-      .slice(0, REPORT_LIMITS.roles)
-      .map((role) => ({ ...role, name: truncate(role.name, 255), concurrency: role.concurrency ?? null })),
+    diskError: failure?.code === 'ERR_STORE_DISK' ? { directory: resolve(directory), code } : null,
+    roles,
     roleCount: roles.length,
-    queues: queueReports(store),
-    excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: truncateReason(reason) })),
+    queues: queues?.sort((a, b) => b.waiting - a.waiting),
+    excluded,
   }
-}
-
-/** The queues with the most waiting jobs. */
-function queueReports(store: Store): StoreReport['queues'] {
-  const queues = queueCounters
-    .get(store)?.()
-    .sort((a, b) => b.waiting - a.waiting)
-  return queues?.slice(0, REPORT_LIMITS.queues).map((it) => ({ ...it, name: truncate(it.name, 255) })) ?? null
-}
-
-function diskErrorReport({ directory = '', status: { failure } }: Store): StoreReport['diskError'] {
-  if (failure?.code !== 'ERR_STORE_DISK') return null
-  const { code = '' } = (failure.cause ?? {}) as NodeJS.ErrnoException
-  return { directory: truncateReason(resolve(directory)), code }
 }

@@ -6,6 +6,8 @@ import { healthCheckClock } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import type { Logger } from '../../base/logger.ts'
 import { wallClock } from '../../base/timers.ts'
+import { type MethodCounts, methodKey } from '../../calls/protocol/call-stats.ts'
+import { type ResponseCounts, targetKey } from '../../erlang/process/response-times.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
@@ -21,7 +23,7 @@ import { ExhaustionForecast } from './exhaustion-forecast.ts'
 import { FlapDetector, type FlapSeries } from './flap-detector.ts'
 import { runGuarded } from './guard.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { RecentResponses } from './recent-responses.ts'
+import { RecentCalls } from './recent-calls.ts'
 import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
 
 /** The interval between health checks. */
@@ -95,7 +97,8 @@ export class Vitals {
    * Condition start times. The reporter adds `slow` and `distant NODE`, which are measured only for an observer.
    */
   readonly onsets = new ConditionStartTimes()
-  readonly responses: RecentResponses
+  readonly responses: RecentCalls<ResponseCounts>
+  readonly servedCalls: RecentCalls<MethodCounts>
   /** When the wall clock was last reset, or when the node started if it never was. */
   clockSetAt: number
 
@@ -105,7 +108,9 @@ export class Vitals {
     this.#node = node
     this.#errorRates = new ErrorRates(node.conditions, internals.calls.core.exceptions, clock.now())
     this.#heldLocks = new HeldLocks(node.name, node.conditions)
-    this.responses = new RecentResponses(internals.calls.core.processes.responseTimes, clock)
+    const { core, stats } = internals.calls
+    this.responses = new RecentCalls(() => core.processes.responseTimes.report(), targetKey, clock)
+    this.servedCalls = new RecentCalls(() => stats.report(), methodKey, clock)
     this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
 
@@ -180,6 +185,7 @@ export class Vitals {
     const { calls, logger } = internalsOf(this.#node)
     this.#errorRates.check(calls.stats.report(), calls.core.processes.responseTimes.report(), now)
     this.responses.advance()
+    this.servedCalls.advance()
     this.#heldLocks.check(this.#node.stores())
     checkFileDescriptors(this.#node.name, this.#node.conditions, logger)
 

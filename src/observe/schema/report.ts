@@ -11,6 +11,7 @@ import {
   list,
   maybe,
   number,
+  type ReportShape,
   type Shaped,
   text,
   time,
@@ -25,7 +26,7 @@ export const REPORT_VERSION = 1
 
 /** The maximum length of a response, in characters. */
 export const MAX_RESPONSE_LENGTH = 2 * 1024 * 1024
-/** The maximum number of entries in each part of a report. Both the sender and the receiver drop the rest. */
+/** The maximum number of entries in each part of a report. The shapes drop the rest. */
 export const REPORT_LIMITS = {
   links: 1000,
   topologies: 20,
@@ -478,39 +479,13 @@ const actors = fields({
   ),
 })
 
-/** See `MethodCounts`. */
-const methodCounts = fields({
-  module: text(255),
-  method: text(255),
-  isActor: flag,
-  ok: count,
-  expected: count,
-  error: count,
-  rejected: count,
-  canceled: count,
-  latency: list(LATENCY_BOUNDS_MS.length + 1, count),
-  totalMs: count,
-})
-
-/** The calls that the node has made during the last `seconds`. See `ResponseCounts`. */
-const responses = fields({
-  seconds: count,
-  targets: list(
-    REPORT_LIMITS.callTargets,
-    fields({
-      kind: text(30),
-      module: text(255),
-      method: text(255),
-      ok: count,
-      expected: count,
-      error: count,
-      timeout: count,
-      canceled: count,
-      latency: list(LATENCY_BOUNDS_MS.length + 1, count),
-      totalMs: count,
-    }),
-  ),
-})
+/** The calls to each target during the last `seconds`. See `RecentCalls`. */
+function recentCalls<const Own extends Record<string, ReportShape<unknown>>>(max: number, own: Own) {
+  const outcomes = { ok: count, expected: count, error: count, canceled: count }
+  const latencies = { latency: list(LATENCY_BOUNDS_MS.length + 1, count), totalMs: count }
+  const target = fields({ module: text(255), method: text(255), ...outcomes, ...latencies, ...own })
+  return fields({ seconds: count, targets: list(max, target) })
+}
 
 /** The report header. It is parsed first, because the clock offset is needed to parse the rest. */
 export const reportOrigin = fields(origin)
@@ -539,10 +514,11 @@ export const reportShape = fields({
   servers: list(REPORT_LIMITS.busiest, server),
   topicRates: list(REPORT_LIMITS.busiest, topicRate),
   samples: maybe(list(REPORT_LIMITS.samples, sample)),
-  vitals: maybe(vitals),
-  actors: maybe(actors),
-  calls: maybe(list(MAX_MEASURED_METHODS + 1, methodCounts)),
-  responses: maybe(responses),
+  vitals,
+  actors,
+  /** See `MethodCounts` and `ResponseCounts`. */
+  calls: maybe(recentCalls(MAX_MEASURED_METHODS + 1, { isActor: flag, rejected: count })),
+  responses: recentCalls(REPORT_LIMITS.callTargets, { kind: text(30), timeout: count }),
 })
 
 export type Report = Shaped<typeof reportShape>
@@ -559,7 +535,6 @@ export type RefusalReport = Shaped<typeof refusal>
 export type FailureReport = Shaped<typeof failure>
 export type MailboxReport = Shaped<typeof mailbox>
 export type ServerReport = Shaped<typeof server>
-export type ResponsesReport = Shaped<typeof responses>
 export type VitalsReport = Shaped<typeof vitals>
 export type TopicRateReport = Shaped<typeof topicRate>
-export type ConditionReport = NonNullable<VitalsReport['conditions']>[number]
+export type ConditionReport = Shaped<typeof condition>

@@ -142,6 +142,6 @@ export const actionResultFields = {
   code: maybe(text(60)),
 }
 
-export type ReportRequest = Omit<Shaped<typeof reportRequest>, 'calls'> & { readonly calls?: boolean | null }
+export type ReportRequest = Shaped<typeof reportRequest>
 export type PageRequest = Shaped<typeof pageRequest>
 export type ActionRequest = Shaped<typeof actionRequest>

@@ -8,6 +8,15 @@ export type ReportShape<T> = (value: unknown, path: string, ahead?: number) => T
 /** The type that a shape returns. */
 export type Shaped<S> = S extends ReportShape<infer T> ? T : never
 
+/** What a sender passes through a shape to get a `T`. It can leave out what is null, and need not truncate anything. */
+export type Draft<T> = T extends readonly (infer Item)[]
+  ? readonly Draft<Item>[]
+  : T extends object
+    ? { readonly [K in keyof T as null extends T[K] ? never : K]: Draft<T[K]> } & {
+        readonly [K in keyof T as null extends T[K] ? K : never]?: Draft<T[K]> | undefined
+      }
+    : T
+
 /** A string, truncated to `max` characters. */
 export function text(max: number): ReportShape<string> {
   return (value, path) => {

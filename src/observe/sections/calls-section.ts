@@ -22,8 +22,9 @@ interface Row extends MethodCounts, Period {
 /** Merges the calls that each node reports. */
 export function buildCalls(model: ClusterModel): CallsView {
   const nodes = applicationNodes(model)
-  const rows = nodes.flatMap(({ name, reports: { calls } }) =>
-    (calls.methods ?? []).map((counts) => ({ ...counts, node: name, seconds: calls.seconds })),
+  const rows = nodes.flatMap(
+    ({ name, reports: { calls } }) =>
+      calls?.targets.map((counts) => ({ ...counts, node: name, seconds: calls.seconds })) ?? [],
   )
   const modules = groupBy(rows, ({ isActor, module }) => `${module} ${isActor}`)
 
@@ -38,8 +39,9 @@ export function buildCalls(model: ClusterModel): CallsView {
 
 /** Merges the response times that each caller reports. */
 export function buildResponses(model: ClusterModel): ResponseView[] {
-  const rows = applicationNodes(model).flatMap(({ reports: { calls } }) =>
-    (calls.responses?.targets ?? []).map((counts) => ({ ...counts, seconds: calls.responses?.seconds ?? 0 })),
+  const rows = applicationNodes(model).flatMap(
+    ({ reports: { responses } }) =>
+      responses?.targets.map((counts) => ({ ...counts, seconds: responses.seconds })) ?? [],
   )
 
   return groupBy(rows, (row) => `${targetName(row)} ${row.kind}`).flatMap(([, group]) => {

@@ -177,7 +177,7 @@ function findBusiest(model: ClusterModel): Busiest {
 
 function describeServers({ name, reports }: KnownNode, measured: ReadonlySet<string>): Busiest['servers'] {
   return reports.servers.map(({ p99, server }) => {
-    const typed = reports.calls.methods?.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
+    const typed = reports.calls?.targets.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
     const hasResponseTime = measured.has(server.replace(/:(.+)\/\d+$/, '.$1'))
     return {
       node: name,

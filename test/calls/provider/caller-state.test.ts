@@ -1,77 +1,86 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
+import { CallTransport } from '../../../src/calls/protocol/transport.ts'
 import { CallerState } from '../../../src/calls/provider/caller-state.ts'
+import type { Link } from '../../../src/erlang/link/link.ts'
 import { atom } from '../../../src/erlang/term/index.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
+import { openScene } from '../../observe/fake-time-scene.ts'
 
-function setUp(isLocal = false) {
-  const clock = new FakeClock()
-  const send = { full: false, queuedBytes: 0 }
-  const peers = { linkTo: () => (isLocal ? undefined : { send }) }
-  const core = { self: atom('a@host'), options: { clock, limits: { linkMax: 100 } }, peers }
-  const transport = { notify: vi.fn(), whenWritable: vi.fn((): Promise<void> | undefined => undefined) }
-  const caller = new CallerState({ core } as never, transport as never, isLocal ? core.self : atom('b@host'))
-  return { caller, clock, send, transport }
+const PROCESS = atom('test_calls')
+
+/** What `a` knows about its caller. The test answers for that caller, and reads what has reached it. */
+async function setUp(isLocal = false) {
+  const { a, b, elapse } = await openScene()
+  const { core, served } = internalsOf(a).calls
+  const messages: unknown[] = []
+  const transport = new CallTransport(core, (_, message) => messages.push(message), PROCESS)
+  new CallTransport(internalsOf(b).calls.core, (_, message) => messages.push(message), PROCESS)
+  const caller = new CallerState(served, transport, atom(isLocal ? a.name : b.name))
+  const countQuestions = async (): Promise<number> => {
+    await a.ping(b.name)
+    return messages.length
+  }
+  return { caller, clock: core.options.clock, core, countQuestions, elapse, transport }
 }
 
-it("dates calls by the fastest message, and asks once for the caller's time if they seem over 100 ms late", () => {
-  const { caller, transport } = setUp()
+it("dates calls by the fastest message, and asks once for the caller's time if they seem over 100 ms late", async () => {
+  const { caller, countQuestions } = await setUp()
   expect([caller.toLocalTime(0, 50), caller.toLocalTime(100, 110), caller.toLocalTime(200, 310)]).toEqual([
     50, 110, 210,
   ])
-  expect(transport.notify).not.toHaveBeenCalled()
+  expect(await countQuestions()).toBe(0)
   for (const now of [311, 312]) caller.toLocalTime(200, now)
-  expect(transport.notify).toHaveBeenCalledOnce()
+  expect(await countQuestions()).toBe(1)
 })
 
 it.for([
-  ['keeps a clock offset that a round trip confirms', 5, 5],
-  ['raises a clock offset that a round trip shows to be too low', -1, 10],
-  ['lowers a clock offset that a round trip shows to be too high', 11, 10],
-] as const)('%s', ([, offset, expected]) => {
-  const { caller, clock, transport } = setUp()
+  ['keeps a clock offset that a round trip confirms', 125, 125],
+  ['raises a clock offset that a round trip shows to be too low', -1, 250],
+  ['lowers a clock offset that a round trip shows to be too high', 251, 250],
+] as const)('%s', async ([, offset, expected]) => {
+  const { caller, clock, countQuestions, elapse } = await setUp()
   caller.toLocalTime(0, offset)
   caller.askTime()
-  clock.advance(10)
-  caller.receiveTime(clock.now() - 10)
+  await elapse(0.25)
+  caller.receiveTime(clock.now() - 250)
   // This answer was not requested.
   caller.receiveTime(5000)
-  expect(caller.toLocalTime(0, 50)).toBe(expected)
+  expect(caller.toLocalTime(0, 300)).toBe(expected)
 
   caller.askTime()
-  expect(transport.notify).toHaveBeenCalledTimes(2)
+  expect(await countQuestions()).toBe(2)
 })
 
 it('holds calls back for one round trip, each time that it catches up', async () => {
-  const { caller } = setUp()
-  for (let round = 0; round < 2; round++) {
-    const work = vi.fn()
+  const { caller, countQuestions } = await setUp()
+  const ran: number[] = []
+  for (const round of [1, 2]) {
     caller.catchUp()
-    expect(caller.hasBacklog).toBe(true)
-    caller.defer(work)
+    caller.defer(() => ran.push(round))
     caller.catchUp()
-    await setImmediate()
-    expect(work).not.toHaveBeenCalled()
+    expect([await countQuestions(), ran.length, caller.hasBacklog]).toEqual([round, round - 1, true])
 
     caller.receiveTime(0)
     await setImmediate()
-    expect([work.mock.calls.length, caller.hasBacklog]).toEqual([1, false])
+    expect([ran.length, caller.hasBacklog]).toEqual([round, false])
   }
 })
 
-it('never waits for the time in a local call', () => {
-  const { caller, transport } = setUp(true)
+it('never waits for the time in a local call', async () => {
+  const { caller, countQuestions } = await setUp(true)
   caller.catchUp()
-  expect([caller.toLocalTime(0, 500), caller.hasBacklog, transport.notify.mock.calls]).toEqual([0, false, []])
+  expect([caller.toLocalTime(0, 500), caller.hasBacklog, await countQuestions()]).toEqual([0, false, 0])
 })
 
 it('runs deferred work once and in order, and checks for room before each item', async () => {
-  const { caller, transport } = setUp()
+  const { caller, transport } = await setUp()
+  const whenWritable = vi.spyOn(transport, 'whenWritable')
   const [first, second] = [deferred(), deferred()]
   const ran: string[] = []
-  transport.whenWritable.mockReturnValueOnce(first.promise).mockReturnValueOnce(undefined)
-  transport.whenWritable.mockReturnValueOnce(second.promise)
+  whenWritable.mockReturnValueOnce(first.promise).mockReturnValueOnce(undefined)
+  whenWritable.mockReturnValueOnce(second.promise)
   for (const name of 'abc') caller.defer(() => ran.push(name))
   expect(ran).toEqual([])
 
@@ -84,11 +93,16 @@ it('runs deferred work once and in order, and checks for room before each item',
 })
 
 it.for([
-  [true, 51, true],
-  [true, 50, false],
-  [false, 51, false],
-] as const)('is congested only if its connection is full and over half of its limit: %s, %i', ([full, bytes, is]) => {
-  const { caller, send } = setUp()
-  Object.assign(send, { full, queuedBytes: bytes })
-  expect(caller.isCongested).toBe(is)
-})
+  [true, 1, true],
+  [true, 0, false],
+  [false, 1, false],
+] as const)(
+  'is congested only if its connection is full and over half of its limit: %s, %i',
+  async ([full, excess, is]) => {
+    const { caller, core } = await setUp()
+    const { send } = core.peers.linkTo(caller.node) as Link
+    using _full = vi.spyOn(send, 'full', 'get').mockReturnValue(full)
+    using _queued = vi.spyOn(send, 'queuedBytes', 'get').mockReturnValue(core.options.limits.linkMax / 2 + excess)
+    expect(caller.isCongested).toBe(is)
+  },
+)

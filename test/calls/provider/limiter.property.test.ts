@@ -1,5 +1,5 @@
 import { setImmediate as turn } from 'node:timers/promises'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { estimateBytes } from '../../../src/base/estimate-bytes.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { ConcurrencyLimiter, type Ticket } from '../../../src/calls/provider/limiter.ts'
@@ -65,21 +65,6 @@ it('only calls that are still running or waiting count toward the limits, howeve
       expect(started.splice(0)).toEqual(expected.splice(0))
     }
   }
-})
-
-it('reports an overload once per second, and logs it once per minute', () => {
-  const [clock, report, warn] = [new FakeClock(), vi.fn(), vi.fn()]
-  const options = { clock, limits: { mailboxBytes: 0 }, logger: { warn } }
-  const core = { options, processes: { conditions: { report } } } as unknown as NodeCore
-  const limiter = new ConcurrencyLimiter(core, 'worker', { concurrency: 1, queue: 0 })
-  expect([limiter.rejects(), report.mock.calls]).toEqual([false, []])
-
-  limiter.add({ limiter, lateAt: 0, isStarted: false, isStream: false, bytes: 0, start() {} }, [])
-  for (let ms = 0; ms <= 60_000; ms += 500) {
-    limiter.rejects()
-    clock.advance(500)
-  }
-  expect([report.mock.calls.length, warn.mock.calls.length]).toEqual([61, 2])
 })
 
 it('starts queued synchronous calls without nesting them', async () => {

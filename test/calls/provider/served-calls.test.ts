@@ -1,10 +1,17 @@
 import { setImmediate as turn } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { MethodCall } from '../../../src/calls/provider/method-call.ts'
 import { ServedCalls, type ServedEntry } from '../../../src/calls/provider/served-calls.ts'
 import type { NodeCore } from '../../../src/erlang/peers/node-core.ts'
+import type { ExposeModulesOptions, Interceptor } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { EVENTUALLY } from '../../actors/hosts.ts'
+import { LogBook } from '../../erlang/process/network.ts'
 import { randomRuns, takeAny } from '../../support/random-runs.ts'
+import { nodeOnFakeClock } from '../support.ts'
 
 it('a leaving node waits for exactly the calls that are open, in whatever order the others have closed', async () => {
   for (const random of randomRuns(15)) {
@@ -35,39 +42,92 @@ it('a leaving node waits for exactly the calls that are open, in whatever order 
   }
 })
 
-it('reports a call that holds its slot 10 seconds after its end, and drops one that no limit bounds', () => {
-  const clock = new FakeClock()
-  const [reported, logged]: [string[], string[]] = [[], []]
-  const logger = { warn: ({ method }: { method: string }) => logged.push(method) }
-  const conditions = { report: ({ subject }: { subject: string }) => reported.push(subject) }
-  const served = new ServedCalls({ options: { clock, logger }, processes: { conditions } } as unknown as NodeCore)
-  const add = (method: string, more: object) => served.add({ module: 'm', method, ...more } as ServedEntry['call'])
-  const ended = [add('slot', { holdsSlot: true }), add('counted', { countsTowardLimit: true }), add('unbounded', {})]
-  add('running', { holdsSlot: true })
-  for (const entry of ended) served.watchClosing(entry)
+/** A node with methods that ignore their signal, and run until the test ends. */
+async function setUp(options: ExposeModulesOptions<object> = {}) {
+  const log = new LogBook()
+  const { clock, node } = await nodeOnFakeClock({ logger: log })
+  const gate = deferred()
+  onTestFinished(() => gate.resolve())
+  const hang = (): Promise<void> => gate.promise
+  node.expose({ worker: { first: hang, second: hang } }, options)
+
+  /** Makes a call, and gives up on it once it has arrived. */
+  const abandon = async (method: string, route: 'proxy' | 'rpc' = 'proxy'): Promise<void> => {
+    const controller = new AbortController()
+    const { signal } = controller
+    const result =
+      route === 'rpc' ? node.rpc(node.name, 'worker', method, [], { signal }) : node.proxy('worker')[method]?.(signal)
+    result?.catch(() => {})
+    const find = () => calls.served.list().find((call) => call.method === method)
+    await expect.poll(find, EVENTUALLY).toBeDefined()
+    controller.abort()
+    await expect.poll(() => find()?.isCanceled, EVENTUALLY).toBe(true)
+  }
+  const { calls } = internalsOf(node)
+  const logged = (): string[] => log.lines.flatMap(({ level, message }) => (level === 'warn' ? message : []))
+  const stuck = (): string[] => node.conditions.list().flatMap((it) => (it.kind === 'stuck-call' ? it.subject : []))
+  return { abandon, calls, clock, logged, node, stuck }
+}
+
+it('reports a call that holds its slot 10 seconds after its end, but not one that is still wanted', async () => {
+  const { abandon, clock, logged, node, stuck } = await setUp({ concurrency: 2 })
+  node
+    .proxy('worker', { timeout: 60_000 })
+    .second?.()
+    .catch(() => {})
+  await abandon('first')
 
   clock.advance(9999)
-  expect([reported, served.list().length, clock.pending]).toEqual([[], 4, 1])
+  expect([stuck(), logged()]).toEqual([[], []])
   clock.advance(1001)
-  expect([reported, logged]).toEqual([['m.slot', 'm.slot'], ['m.slot']])
-  expect(served.list().map(({ method }) => method)).toEqual(['slot', 'counted', 'running'])
+  expect([stuck(), logged()]).toEqual([
+    ['worker.first'],
+    [expect.stringMatching(/canceled call to worker.first .* slot/)],
+  ])
+})
+
+it('logs canceled calls that keep running, and stops waiting for one that no limit bounds', async () => {
+  const { abandon, calls, clock, logged, node, stuck } = await setUp()
+  await abandon('first')
+  await abandon('second', 'rpc')
+  expect(calls.running).toEqual(['worker.first', 'worker.second'])
+
+  clock.advance(10_000)
+  expect([stuck(), logged().length, calls.running]).toEqual([[], 2, ['worker.first']])
+})
+
+it('does not log a method that an interceptor has left running', async () => {
+  const intercept: Interceptor = (_, next) => {
+    void next()
+    return 'early' as never
+  }
+  const { calls, clock, logged, node } = await setUp({ intercept })
+  await node.proxy('worker').first?.()
+  expect(calls.running).toEqual(['worker.first'])
+  clock.advance(10_000)
+  expect(logged()).toEqual([])
+})
+
+it('logs an overload once per minute, and reports it for as long as calls are rejected', async () => {
+  const { abandon, clock, logged, node } = await setUp({ concurrency: 1, queue: 0 })
+  await abandon('first')
+  for (let ms = 0; ms <= 60_000; ms += 500) {
+    await expect(node.proxy('worker').second?.()).rejects.toMatchObject({ code: 'ERR_OVERLOADED' })
+    clock.advance(500)
+  }
+  expect(logged().filter((line) => line.includes('overloaded'))).toHaveLength(2)
+  expect(node.conditions.isReported('overloaded-module', 'worker')).toBe(true)
+  clock.advance(10_000)
+  expect(node.conditions.isReported('overloaded-module', 'worker')).toBe(false)
 })
 
 it('neither waits for nor watches a call whose code has not started', async () => {
-  const clock = new FakeClock()
-  const served = new ServedCalls({ options: { clock } } as unknown as NodeCore)
-  served.watchClosing(served.add({ module: '' } as ServedEntry['call']))
-  expect([clock.pending, await Promise.race([served.whenClosed(), turn('waiting')])]).toEqual([0, undefined])
-})
-
-it('logs a canceled call that keeps running, but not a finished one that holds no slot', () => {
-  const clock = new FakeClock()
-  const logged: string[] = []
-  const logger = { warn: ({ method }: { method: string }) => logged.push(method) }
-  const served = new ServedCalls({ options: { clock, logger } } as unknown as NodeCore)
-  for (const method of ['canceled', 'finished']) {
-    served.watchClosing(served.add({ module: 'm', method, isCanceled: method === 'canceled' } as ServedEntry['call']))
-  }
-  clock.advance(10_000)
-  expect(logged).toEqual(['m.canceled'])
+  const { clock, node } = await nodeOnFakeClock()
+  const { served } = internalsOf(node).calls
+  const timers = clock.pending
+  const arrival = { caller: node.name, target: 0, method: 'first', arrivedAt: 0, stats: undefined }
+  const call = new MethodCall(served, { ...arrival, delaysLeave: false, isCounted: true }, [], 0)
+  call.cancel()
+  expect([clock.pending, await Promise.race([served.whenClosed(), turn('waiting')])]).toEqual([timers, undefined])
+  call.returned()
 })

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { KnownReports } from '../../../src/observe/model/known-reports.ts'
 import type { Report } from '../../../src/observe/schema/report.ts'
 import { makeReport } from '../fake-report.ts'
@@ -72,37 +72,11 @@ it.for([
   expect(known.hasUnverifiedLink(10)).toBe(expected)
 })
 
-describe('the recent calls', () => {
-  function withCalls() {
-    const { apply, known } = setUp()
-    const report = (at: number, ok: number, run = 'run') => {
-      apply(at, { run, calls: [{ module: 'shop', method: 'pay', ok, latency: [ok] }] })
-      return [known.calls.seconds, known.calls.methods?.[0]?.ok]
-    }
-    return { apply, known, report }
-  }
-
-  it('cover the last minute, or the time since the previous report if that is longer', () => {
-    const { report } = withCalls()
-    for (let seconds = 0; seconds < 70; seconds++) report(seconds * 1000, seconds)
-    expect([...report(70_000, 70), ...report(200_000, 75)]).toEqual([60, 60, 130, 5])
-  })
-
-  it('start afresh when the node restarts, or its clock steps back', () => {
-    const { apply, known, report } = withCalls()
-    report(10_000, 100)
-    apply(11_000)
-    expect(known.calls.methods).toHaveLength(1)
-    apply(12_000, { run: 'new' })
-    expect(known.calls.methods).toBeUndefined()
-    report(13_000, 1, 'new')
-    expect([...report(14_000, 3, 'new'), ...report(5000, 4, 'new')]).toEqual([1, 2, 0, 0])
-  })
-
-  it('leave out the old calls of a method that was withdrawn for a while', () => {
-    const { apply, report } = withCalls()
-    report(0, 100)
-    apply(100_000, { calls: [] })
-    expect(report(101_000, 101)).toEqual([1, 1])
-  })
+it('keeps the calls that a node has served until it restarts', () => {
+  const { apply, known } = setUp()
+  apply(0, { calls: { seconds: 5, targets: [] } })
+  apply(1000)
+  expect(known.calls?.seconds).toBe(5)
+  apply(2000, { run: 'new' })
+  expect(known.calls).toBeNull()
 })

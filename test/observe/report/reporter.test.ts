@@ -82,6 +82,18 @@ describe('the history of a node', () => {
   })
 })
 
+it('a report is cut to the limits of its shape, without losing a kind of condition', async () => {
+  const { node } = await startSingleNode()
+  const condition = { message: 'x'.repeat(1000), advice: 'Fix it.', after: 0 }
+  for (let i = 0; i < 60; i++) node.conditions.raise({ ...condition, kind: 'common', subject: `${i}` })
+  node.conditions.raise({ ...condition, kind: 'rare', subject: 'last' })
+
+  const { conditions } = new Reporter(node, Date.now).report(request).vitals
+  expect([conditions.length, conditions[0]?.message.length]).toEqual([50, 300])
+  expect(conditions).toContainEqual(expect.objectContaining({ kind: 'rare', reason: null }))
+  await node.close()
+})
+
 describe('an observatory', () => {
   it('polls every second with followers and every five without, and leaves no timer behind', async () => {
     const { clock, node } = await startSingleNode()

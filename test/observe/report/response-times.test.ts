@@ -6,10 +6,10 @@ import { Actor, type TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
 import { openDashboard } from '../../../src/observe/dashboard.ts'
 import { openObservatory } from '../../../src/observe/index.ts'
-import { RecentResponses } from '../../../src/observe/report/recent-responses.ts'
+import { getReporter } from '../../../src/observe/report/reporter.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { EVENTUALLY, range, startHosts } from '../../actors/hosts.ts'
-import { clusterOf, schema } from '../../calls/support.ts'
+import { clusterOf, nodeOnFakeClock, schema } from '../../calls/support.ts'
 import { openScene } from '../fake-time-scene.ts'
 import { parseMetrics } from '../http/prometheus.ts'
 
@@ -122,19 +122,17 @@ describe('the response time', () => {
     expect(responsesOf(host)).toEqual([])
   })
 
-  it('reports a rare timeout, and forgets it after a minute', () => {
-    const clock = new FakeClock()
-    const times = new ResponseTimes(clock)
-    const recent = new RecentResponses(times, clock)
+  it('reports a rare timeout, and forgets it after a minute', async () => {
+    const { clock, node } = await nodeOnFakeClock()
+    const reporter = getReporter(node)
+    const responses = () => reporter.report({ parts: [], run: null, revision: 0, watched: false }).responses
+    const times = internalsOf(node).calls.core.processes.responseTimes
     for (const _ of range(1000)) times.record('module', 'shop', 'pay', 1, 'ok')
     times.record('module', 'shop', 'pay', 5000, 'timeout')
-    expect(recent.report().targets).toMatchObject([{ ok: 1000, timeout: 1, totalMs: 6000 }])
+    expect(responses().targets).toMatchObject([{ ok: 1000, timeout: 1, totalMs: 6000 }])
 
-    for (const _ of range(14)) {
-      clock.advance(5000)
-      recent.advance()
-    }
-    expect(recent.report()).toEqual({ seconds: 60, targets: [] })
+    for (const _ of range(14)) clock.advance(5000)
+    expect(responses()).toEqual({ seconds: 60, targets: [] })
   })
 
   it('counts every call with ten times as many targets as it can name', () => {
