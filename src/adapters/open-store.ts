@@ -43,7 +43,7 @@ export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: St
 
 /** On engines that can, adapters leave their values in the server, so that cost does not grow with the cluster. */
 function withKeepDefault(node: TsunagiNode, options: StoreOptions): StoreOptions {
-  if (node.withStoreDefaults(options).engine?.keepNone !== true) return options
+  if (node.withStoreDefaults(options).engine?.isEmbedded !== false) return options
 
   // The application may have opened the store itself.
   const open = node.stores().find(({ name }) => name === options.name)

@@ -9,7 +9,6 @@ export type {
   Entry,
   Lifetime,
   ReadyOptions,
-  StoreCapabilities,
   SubmitOptions,
 } from './engine/engine.ts'
 export { StoreError, type StoreErrorCode } from './engine/store-error.ts'
@@ -33,7 +32,7 @@ export type {
 } from './services/service.ts'
 export type { ServiceClient, TypedServiceClient } from './services/service-client.ts'
 export type { ServiceState } from './services/service-state.ts'
-export type { Store } from './store.ts'
+export type { Store, StoreCapabilities } from './store.ts'
 export type { StoreDefaults } from './store-defaults.ts'
 export type { Access, StoreOptions } from './store-options.ts'
 export type { Compute, ComputeContext, ComputeOptions } from './values/computations.ts'

@@ -3,7 +3,7 @@ import { engine, plainObject, resolveOptions, string, withoutNulls, withoutUndef
 import type { EngineFactory } from './engine/engine.ts'
 import { storeFolderName } from './engine/folder-name.ts'
 import { unsupported } from './engine/store-error.ts'
-import { nodeNames, type StoreOptions, storeName } from './store-options.ts'
+import { EMBEDDED_OPTIONS, nodeNames, type StoreOptions, storeName } from './store-options.ts'
 
 /** Where a node keeps its stores, including the adapters' stores. A store's own options take precedence. */
 export interface StoreDefaults {
@@ -26,11 +26,11 @@ const PLACEMENT_OPTIONS = ['engine', 'directory', 'members', 'loader', 'maxEntri
 export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
   const expected = 'a URL, or an object such as { engine } or { directory }'
   const defaults = withoutUndefined(resolveOptions(withoutNulls(given), expected, RULES, 'stores.'))
-  if (defaults.engine === undefined) return defaults
+  if (defaults.engine === undefined || defaults.engine.isEmbedded) return defaults
 
-  const { capabilities, name } = defaults.engine
-  if (defaults.directory !== undefined && !capabilities.disk) throw unsupported(name, 'stores.directory')
-  if (defaults.members !== undefined && !capabilities.members) throw unsupported(name, 'stores.members')
+  const { name } = defaults.engine
+  if (defaults.directory !== undefined) throw unsupported(name, 'stores.directory')
+  if (defaults.members !== undefined) throw unsupported(name, 'stores.members')
   return defaults
 }
 
@@ -38,14 +38,14 @@ export function checkStoreDefaults(given: StoreDefaults): StoreDefaults {
 export function inheritDefaults(own: StoreOptions, defaults: StoreDefaults): StoreOptions {
   const inheritsEngine = defaults.engine !== undefined && supportsPlacement(defaults.engine, own)
   const engine = own.engine ?? (inheritsEngine ? defaults.engine : undefined)
-  const { disk, members } = engine?.capabilities ?? { disk: true, members: true }
+  const isEmbedded = engine?.isEmbedded ?? true
 
   return {
     ...own,
     ...withoutUndefined({
       engine,
-      directory: own.directory ?? (disk && own.keep !== 'used' ? defaults.directory : undefined),
-      members: own.members ?? (members ? defaults.members : undefined),
+      directory: own.directory ?? (isEmbedded && own.keep !== 'used' ? defaults.directory : undefined),
+      members: own.members ?? (isEmbedded ? defaults.members : undefined),
     }),
   }
 }
@@ -83,12 +83,6 @@ export function assumePlacement(
   return withoutUndefined({ engine: inheritsEngine ? defaults.engine : undefined, directory })
 }
 
-/** Whether an engine supports the options that say on which nodes, and how many, values are kept. */
-function supportsPlacement({ capabilities, limits = false }: EngineFactory, options: StoreOptions): boolean {
-  return (
-    (capabilities.disk || options.directory === undefined) &&
-    (capabilities.members || options.members === undefined) &&
-    (capabilities.loader || options.loader === undefined) &&
-    (limits || (options.maxEntries ?? options.maxBytes) === undefined)
-  )
+function supportsPlacement({ isEmbedded }: EngineFactory, options: StoreOptions): boolean {
+  return isEmbedded || EMBEDDED_OPTIONS.every((option) => options[option] === undefined)
 }

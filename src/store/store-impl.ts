@@ -17,7 +17,6 @@ import type {
   EngineObserver,
   EngineStatus,
   ReadyOptions,
-  StoreCapabilities,
   StoreEngine,
 } from './engine/engine.ts'
 import { FUNCTION_PREFIX } from './engine/function-keys.ts'
@@ -34,7 +33,7 @@ import { type HoldOptions, type LockHandle, Roles } from './locks/roles.ts'
 import { type Singleton, SingletonImpl, type StartSingleton } from './locks/singleton.ts'
 import { type Service, ServiceImpl, type StartService } from './services/service.ts'
 import { reportIncompleteImport, reportLostRoles, trackStart, watchSingleCopy } from './stalled-work.ts'
-import type { Store } from './store.ts'
+import type { Store, StoreCapabilities } from './store.ts'
 import { StoreAnnouncement } from './store-announcement.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 import { StoreServer } from './store-server.ts'
@@ -156,7 +155,8 @@ export class StoreImpl extends EmittingValues implements Store {
   }
 
   get capabilities(): StoreCapabilities {
-    return this.#options.engine.capabilities
+    const { isEmbedded } = this.#options.engine
+    return { loader: isEmbedded, members: isEmbedded, disk: isEmbedded }
   }
 
   get engine(): string {

@@ -13,6 +13,7 @@ function serverEngine(address: string, id: string): EngineFactory {
   return {
     ...mesh(),
     name: 'fake',
+    isEmbedded: false,
     open(context) {
       const engine = mesh().open({ ...context, name: `${context.name} ${id}` })
       const status = engine.status.bind(engine)

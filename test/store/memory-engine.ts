@@ -37,11 +37,7 @@ export class MemoryCluster {
   factory(): EngineFactory {
     return {
       name: 'memory',
-      capabilities: {
-        loader: false,
-        members: false,
-        disk: false,
-      },
+      isEmbedded: false,
       open: (context) => new MemoryEngine(this, context),
       same: () => true,
     }
@@ -123,6 +119,10 @@ export class MemoryCluster {
 
 export class MemoryEngine implements StoreEngine {
   readonly context: EngineContext
+  readonly opening = undefined
+  readonly hasData = false
+  readonly isCurrent = true
+  readonly owner = 0
   readonly #cluster: MemoryCluster
   #closed = false
 

@@ -131,7 +131,7 @@ function openStore(node: ActorNode, given: StoreOptions & { readonly name: strin
   const open = node.stores().find(({ name }) => name === given.name)
   const hasOptions = Object.keys(withoutUndefined(given)).length > 1
   // Hosts hold their live actors in memory, so on a server they need no copy of the other records.
-  const keep = node.withStoreDefaults(given).engine?.keepNone === true ? { keep: open?.keep ?? 'none' } : {}
+  const keep = node.withStoreDefaults(given).engine?.isEmbedded === false ? { keep: open?.keep ?? 'none' } : {}
   const store = open !== undefined && !hasOptions ? open : node.store(withDefaults(given, keep))
 
   const { core } = storeInternals(store)

@@ -27,7 +27,7 @@ export class StorageIndex {
 
     this.#built ??= this.#build()
     await this.#built
-    while (core.engine.isCurrent === false) await yieldToEventLoop()
+    while (!core.engine.isCurrent) await yieldToEventLoop()
 
     const keys = this.#actors.get(prefixOf(range.start))?.page(range) ?? []
     const entries = await Promise.all(keys.map(async (key) => [key, await core.read(key)] as const))

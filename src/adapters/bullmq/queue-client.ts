@@ -123,7 +123,7 @@ export class QueueClient {
 
   #openStore(): Store {
     const options = { ...this.#storeOptions, [ONLY_FOR_SERVICE]: SERVICE_NAME }
-    if (this.#options.standby !== 'cold' || !options.engine?.keepNone) return this.#node.store(options)
+    if (this.#options.standby !== 'cold' || options.engine?.isEmbedded !== false) return this.#node.store(options)
 
     // The application may have opened the store itself.
     const open = this.#node.stores().find(({ name }) => name === STORE_NAME)

@@ -75,7 +75,7 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
 
   const { engine = mesh(), directory: path } = await readTarget(target, options)
   // An export loads the store, because only a complete copy yields a snapshot. An import needs no copy.
-  const own: StoreOptions = { name: store, ...(engine.keepNone && scratch === undefined && { keep: 'none' }) }
+  const own: StoreOptions = { name: store, ...(!engine.isEmbedded && scratch === undefined && { keep: 'none' }) }
   const open = (location: string, directory?: string): Promise<T> =>
     withOwnStore(engine, { ...own, ...(directory && { directory }) }, timeout, (it) => action(it, location))
   if (path === undefined) return await open(redactUrl(target))

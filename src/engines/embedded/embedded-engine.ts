@@ -57,13 +57,7 @@ import { ValueFetcher } from './value-fetcher.ts'
 /** The engine has no options, so all callers share one factory. */
 const factory: EngineFactory = Object.freeze<EngineFactory>({
   name: 'mesh',
-  capabilities: Object.freeze({
-    loader: true,
-    members: true,
-    disk: true,
-  }),
-  limits: true,
-  keep: true,
+  isEmbedded: true,
   open: (context) => new EmbeddedStoreEngine(context),
 })
 

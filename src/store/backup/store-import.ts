@@ -145,8 +145,8 @@ export class StoreImport {
    * 50 days ahead of the clock, so it is left out if the clock does its job.
    */
   #fenceFloor(): number {
-    const [{ fence }, { features, wallClock }] = [this.#plan, this.#core]
-    const followsClock = features.has.session && fence < (wallClock() + MAX_CLOCK_SKEW_MS) * 1000
+    const [{ fence }, { engine, wallClock }] = [this.#plan, this.#core]
+    const followsClock = engine.session !== undefined && fence < (wallClock() + MAX_CLOCK_SKEW_MS) * 1000
     return followsClock ? Math.max(fence, 1) : fence + FENCE_MARGIN
   }
 

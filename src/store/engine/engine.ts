@@ -12,16 +12,6 @@ import type { Version } from './version.ts'
  */
 export type Durability = 'local' | 'majority' | 'all'
 
-/** The features that an engine supports. `node.store` throws `ERR_UNSUPPORTED` for an unsupported option. */
-export interface StoreCapabilities {
-  /** Whether the `loader` option is supported. */
-  readonly loader: boolean
-  /** Whether the `members` option is supported. */
-  readonly members: boolean
-  /** Whether the `directory` option is supported. */
-  readonly disk: boolean
-}
-
 /** An immutable entry in this node's copy of the store. */
 export interface Entry {
   /** A copy of the value, which belongs to the reader. An engine's entry returns a new copy for each access. */
@@ -331,7 +321,7 @@ export interface RemoteWatchOptions {
   readonly signal: AbortSignal
   /** Called if changes were lost, because this node was disconnected for too long. */
   readonly onGap: (error: Error) => void
-  /** @internal Whether the snapshot needs only the key that equals the prefix. */
+  /** Whether the snapshot needs only the key that equals the prefix. */
   readonly isOneKey?: boolean
 }
 
@@ -364,14 +354,44 @@ export interface RemoteValues {
 export interface SessionLease {
   /** Turns false at least a quarter of a heartbeat before the server can expire the lease. */
   readonly isValid: boolean
-  /** @internal The server is down, which the engine logs once for all stores, together with the consequences. */
+  /** The server is down, which the engine logs once for all stores, together with the consequences. */
   readonly isOutageLogged?: boolean
   /** Lengthens the lease to at least `leaseMs` while `work` runs, so that it may block the event loop. */
   extendDuring(leaseMs: number, work: () => Promise<void>): Promise<void>
 }
 
+/** What only the embedded engine has, because its nodes hold the values. */
+interface EmbeddedMembers {
+  /** Synchronously finishes loading the data directory. Returns false if no load was in progress. */
+  finishLoading(): boolean
+  /** Like `read`, but never counts as a use for eviction. */
+  peek(key: string): Entry | undefined
+  /**
+   * With `keep: 'used'`, fetches a key's value. Resolves when `read` returns either the complete entry or no entry.
+   *
+   * @throws StoreError `ERR_NO_QUORUM`; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
+   */
+  fetch(key: string, options?: WaitOptions): Promise<void>
+  /** The fencing token of the last write that this node has applied. */
+  readonly lastFence: number
+  /** Why this node's copy must not be read any longer. */
+  readonly failure: StoreError | undefined
+}
+
+/** What only an engine on a server has. */
+interface ServerMembers {
+  /** The lease under which the server keeps this node's ephemeral values and roles. */
+  readonly session: SessionLease
+  /** Defined with `keep: 'none'`. */
+  readonly remote: RemoteValues | undefined
+  /** Estimates the Unix time in milliseconds on the clock that expires values. */
+  wallClock(): number
+  /** While enabled, other nodes' changes may arrive late, because nothing on this node is waiting for them. */
+  batchChanges(isEnabled: boolean): void
+}
+
 /** Holds a store's values on this node and synchronizes them with other nodes. */
-export interface StoreEngine {
+export interface StoreEngine extends Partial<EmbeddedMembers>, Partial<ServerMembers> {
   /** Resolves when the values are up to date and can be written. Rejects with `ERR_TIMEOUT`, `ERR_CLOSED`. */
   ready(options?: ReadyOptions): Promise<void>
   /**
@@ -381,25 +401,13 @@ export interface StoreEngine {
    *
    * @throws StoreError `ERR_STORE_LOCKED`; the signal's reason
    */
-  readonly opening?: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
-  /** @internal Whether the table has the existing data, for an engine that knows this before `ready` resolves. */
-  readonly hasData?: boolean
-  /** Synchronously finishes loading the data directory. Returns false if no load was in progress. */
-  finishLoading?(): boolean
-  /** @internal While enabled, other nodes' changes may arrive late, because nothing on this node is waiting for them. */
-  batchChanges?(isEnabled: boolean): void
+  readonly opening: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
+  /** Whether the table has the existing data, which may be known before `ready` resolves. */
+  readonly hasData: boolean
   /** Returns a key's local entry in a single lookup. The entry may be expired but not yet removed. */
   read(key: string): Entry | undefined
-  /** @internal Like `read`, but never counts as a use for eviction. Default: `read`. */
-  peek?(key: string): Entry | undefined
   /** All keys with their entries, in no particular order. It may include changes that are made during the iteration. */
   entries(): Iterable<readonly [string, Entry]>
-  /**
-   * With `keep: 'used'`, fetches a key's value. Resolves when `read` returns either the complete entry or no entry.
-   *
-   * @throws StoreError `ERR_NO_QUORUM`; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`; the signal's reason
-   */
-  fetch?(key: string, options?: WaitOptions): Promise<void>
   /**
    * Resolves when `read` reflects every write that was acknowledged on any node, or submitted on this one, before the
    * call, without relying on a lease. Once the signal has aborted, the result is ignored. The store retries any error
@@ -428,7 +436,7 @@ export interface StoreEngine {
    */
   increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined>
   /** The {@link Entry.owner} of the ephemeral values that this node writes. */
-  readonly owner?: Entry['owner']
+  readonly owner: number
   /**
    * Returns a value, or the lease to compute it.
    *
@@ -443,20 +451,10 @@ export interface StoreEngine {
    * @param namespace the prefix of the keys, whose remainder contains no U+0000
    */
   invalidateLeases(namespace: string, options: SubmitOptions): Promise<Version>
-  /** Defined with `keep: 'none'`. */
-  readonly remote?: RemoteValues | undefined
-  /** Defined if an external server expires this node's ephemeral values and roles. */
-  readonly session?: SessionLease | undefined
-  /** Estimates the Unix time in milliseconds on the clock that expires values. Default: this node's clock. */
-  wallClock?(): number
-  /** The fencing token of the last write that this node has applied. A node on a server does not see every write. */
-  readonly lastFence?: number
-  /** Why this node's copy must not be read any longer. */
-  readonly failure?: StoreError | undefined
   /** Makes all later fencing tokens higher than `floor`. Throws the same errors as `submit`. */
   raiseFence(floor: number): Promise<void>
-  /** Whether the observer has been notified of all changes of the table. Default true. */
-  readonly isCurrent?: boolean
+  /** Whether the observer has been notified of all changes of the table. */
+  readonly isCurrent: boolean
   status(): EngineStatus
   /** Frees all resources. A loader first hands its role over. Idempotent. */
   close(): Promise<void>
@@ -466,17 +464,15 @@ export interface StoreEngine {
 export interface EngineFactory {
   /** For logs and `inspect`, such as `mesh`. */
   readonly name: string
-  readonly capabilities: StoreCapabilities
-  /** Whether the `maxEntries` and `maxBytes` options are supported. Default false. */
-  readonly limits?: boolean
-  /** Whether `keep: 'used'` is supported, which requires {@link StoreEngine.fetch}. Default false. */
-  readonly keep?: boolean
-  /** Whether `keep: 'none'` is supported, which requires {@link StoreEngine.remote}. Default false. */
-  readonly keepNone?: boolean
+  /**
+   * Whether the nodes hold the values, rather than a server. Only the embedded engine supports `loader`, `members`,
+   * `directory`, `maxEntries`, `maxBytes` and `keep: 'used'`. Only a server supports `keep: 'none'`.
+   */
+  readonly isEmbedded: boolean
   /** @internal Where a server engine keeps its data, without credentials. Peers compare it before a store is open. */
   readonly location?: string
   /** @internal @throws OptionError, TsunagiError `ERR_UNSUPPORTED`, `ERR_NAME_TAKEN` */
   open(context: EngineContext): StoreEngine
-  /** Whether another factory creates an equivalent engine. By default, factories are compared by identity. */
+  /** @internal Whether another factory creates an equivalent engine. By default, factories are compared by identity. */
   same?(other: EngineFactory): boolean
 }

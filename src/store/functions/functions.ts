@@ -4,7 +4,6 @@ import { oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
-import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
 import { isConflict } from '../engine/store-error.ts'
 import type { CompiledFunction } from './compile.ts'
@@ -131,7 +130,6 @@ export class FunctionsImpl implements Functions {
   readonly #library: FunctionLibrary
   /** Replicates the definitions. */
   #engine!: StoreEngine
-  #features!: EngineFeatures
   /** The engine keys that hold function definitions. */
   readonly #keys = new Set<string>()
   /** The engine has not read its directory yet, which may contain definitions. */
@@ -173,7 +171,7 @@ export class FunctionsImpl implements Functions {
   ): Promise<Awaited<R>> {
     checkRunOptions(options)
     this.#rejectIfSplit()
-    if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
+    if (this.#mayBeInTransit(name) && this.#engine.session !== undefined) await this.#catchUp(options)
     const own = await this.#make(name, make)
     if (this.#library.definition(name) === undefined) {
       await this.#add(own, options)
@@ -288,7 +286,6 @@ export class FunctionsImpl implements Functions {
    */
   attach(engine: StoreEngine): void {
     this.#engine = engine
-    this.#features = engineFeatures(engine)
     for (const [key, entry] of engine.entries()) this.changed({ key, entry, source: this.#context.self })
 
     const { opening } = engine
@@ -300,7 +297,7 @@ export class FunctionsImpl implements Functions {
   /** Installs the definitions of a directory that was being loaded in the background, finishing the load if needed. */
   #loadDirectory(): void {
     if (!this.#awaitsDirectory) return
-    this.#features.finishLoading()
+    this.#engine.finishLoading?.()
     if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 

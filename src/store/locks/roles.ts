@@ -130,9 +130,9 @@ export class Roles {
     this.#onLost = onLost
     const { heartbeat, lease } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
-    const isCurrent = (): boolean => core.features.isCurrent()
+    const isCurrent = (): boolean => core.engine.isCurrent
     // The loader can still change while a closed store hands over its data.
-    const isSessionExpiring = (): boolean => !core.closed && !core.features.session.isValid
+    const isSessionExpiring = (): boolean => !core.closed && core.engine.session?.isValid === false
     const now = (): number => core.clock.now()
     const client = `${self}#${randomUUID()}`
     const hasQuorum = core.options.engine.name === 'mesh'
@@ -177,7 +177,7 @@ export class Roles {
 
   /** Must be called once the engine is attached to the store. */
   start(): void {
-    this.#isOnServer = this.#core.features.has.session
+    this.#isOnServer = this.#core.engine.session !== undefined
     for (const [key, { version }] of this.#core.table.entries()) this.#candidates.changed(key, version)
     this.loaderChanged(this.#core.engine.status().loader)
   }
@@ -301,7 +301,7 @@ export class Roles {
    * @throws any error from `start` or `store.put`
    */
   async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
-    const { engine, features } = this.#core
+    const { engine } = this.#core
     const [holder] = [...this.#requests].find(([, request]) => request.fence === fence) ?? ['']
     const key = startupKey(fence)
     const options = { fence, signal, timeout: Number.POSITIVE_INFINITY }
@@ -309,7 +309,7 @@ export class Roles {
     try {
       await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
       this.#candidates.setStarting(holder, true)
-      await features.session.extendDuring(STARTUP_GRACE_MS, start)
+      await (engine.session?.extendDuring(STARTUP_GRACE_MS, start) ?? start())
       // This fenced write fails if the role was lost during startup.
       await engine.submit({ kind: 'delete', key }, options)
     } finally {
@@ -397,7 +397,7 @@ export class Roles {
     await Promise.race([request.granted, written])
     if (durability === 'all') await written
     // While a snapshot's changes are being delivered, the queue is behind the table and may even lack this candidate.
-    if (timeout === 0 && !this.#core.features.isCurrent())
+    if (timeout === 0 && !this.#core.engine.isCurrent)
       await Promise.race([request.granted, this.#core.engine.ready()])
     if (request.fence > 0) return
 

@@ -8,15 +8,15 @@ import { SERVICE_SCOPE } from './service-client.ts'
  * ended by the time this node is due to take over.
  */
 export function batchWhileStandingBy(host: LocalNode, core: StoreCore, service: string): () => void {
-  const { features } = core
+  const { engine } = core
   const scope = host.pg(SERVICE_SCOPE)
   const update = (): void => {
     const instances = scope.closed ? [] : scope.members(service)
-    features.batchChanges(instances.length > 0 && instances.every(({ node }) => node !== host.name))
+    engine.batchChanges?.(instances.length > 0 && instances.every(({ node }) => node !== host.name))
   }
   const stop = (): void => {
     scope.off('join', update).off('leave', update)
-    features.batchChanges(false)
+    engine.batchChanges?.(false)
   }
 
   scope.on('join', update).on('leave', update)

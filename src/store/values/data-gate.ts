@@ -167,7 +167,7 @@ export class DataGate {
 
   /** Fails as a write would, for example without a quorum, but changes nothing. */
   async #reachLoader({ signal, timeout }: WaitOptions): Promise<void> {
-    if (!this.#store.options.engine.capabilities.loader) return
+    if (!this.#store.options.engine.isEmbedded) return
     const outcome = await this.#engine.lease(PROBE_KEY, {
       signal,
       ...(timeout !== undefined && { timeout }),
@@ -177,7 +177,7 @@ export class DataGate {
   }
 
   get #isLoaded(): boolean {
-    this.#hasData ||= this.#engine.hasData === true
+    this.#hasData ||= this.#engine.hasData
     return this.#hasData && this.#engine.failure === undefined
   }
 

@@ -49,7 +49,7 @@ export class Lookups {
 
   /** Fetches a value that this node has dropped, then reads the key again because it may have changed meanwhile. */
   async #fetch(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
-    await this.#core.features.fetch(key, options)
+    await this.#core.engine.fetch?.(key, options)
     return this.get(key, compute, options)
   }
 

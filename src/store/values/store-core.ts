@@ -18,7 +18,6 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../engine/engine.ts'
-import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import type { StoreError } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
@@ -160,7 +159,6 @@ export class StoreCore {
   /** Called when this node's copy turns out to be split, for the reads that are still in progress. */
   readonly splitListeners = new Callbacks<[error: StoreError]>()
   #engine: StoreEngine | undefined
-  #features: EngineFeatures | undefined
   #barrier: ReadBarrier | undefined
   #gate: DataGate | undefined
   #closed = false
@@ -168,7 +166,7 @@ export class StoreCore {
   constructor(options: CoreOptions, clock: Clock) {
     this.options = options
     this.clock = clock
-    this.wallClock = () => this.#features?.wallClock() ?? wallClock()
+    this.wallClock = () => this.#engine?.wallClock?.() ?? wallClock()
   }
 
   get closed(): boolean {
@@ -179,12 +177,6 @@ export class StoreCore {
   get engine(): StoreEngine {
     if (this.#closed || this.#engine === undefined) throw this.closedError()
     return this.#engine
-  }
-
-  /** @throws TsunagiError `ERR_CLOSED` */
-  get features(): EngineFeatures {
-    if (this.#closed || this.#features === undefined) throw this.closedError()
-    return this.#features
   }
 
   /** Read-only access to the engine, which still works while the node is closing. @throws TsunagiError `ERR_CLOSED` */
@@ -216,7 +208,6 @@ export class StoreCore {
 
   attach(engine: StoreEngine): void {
     this.#engine = engine
-    this.#features = engineFeatures(engine)
     this.#gate = new DataGate(this, engine)
   }
 
@@ -271,7 +262,7 @@ export class StoreCore {
     void this.table
     if (this.remote !== undefined) return this.remote.get(key, options)
 
-    while (this.live(key)?.missingBytes !== undefined) await this.features.fetch(key, options)
+    while (this.live(key)?.missingBytes !== undefined) await this.engine.fetch?.(key, options)
     return this.live(key)
   }
 
@@ -310,7 +301,7 @@ export class StoreCore {
 
   /** See {@link StoreEngine.finishLoading}. */
   finishLoading(): boolean {
-    return this.#features?.finishLoading() === true
+    return this.#engine?.finishLoading?.() === true
   }
 
   /** Whether an entry has expired, even if the loader has not removed it yet. */
@@ -346,7 +337,6 @@ export class StoreCore {
   /** Releases the values. Nothing can be read afterward. */
   forget(): void {
     this.#engine = undefined
-    this.#features = undefined
     this.#gate = undefined
   }
 

@@ -260,7 +260,7 @@ export class StoreWatchImpl<T extends Sendable = Term> implements StoreWatch<T> 
     const fetching = new AbortController()
     this.#fetching = fetching
     try {
-      await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
+      await this.#core.engine.fetch?.(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
       const entry = this.#core.engine.read(key)
       if (entry?.version.equals(version)) this.#fetched = this.#putEvent(name, entry, cause)
       else if (this.#inSnapshot && entry !== undefined) {

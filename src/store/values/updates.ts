@@ -110,7 +110,7 @@ export class Updates {
   async #takeTurn(key: string): Promise<Lease | undefined> {
     const { closed, options } = this.#core
     // Without a loader, leases are stored in the keys themselves, and would be as slow as writes.
-    if (closed || !options.engine.capabilities.loader) return undefined
+    if (closed || !options.engine.isEmbedded) return undefined
     const lease = this.#core.engine.lease(`${TURN_PREFIX}${key.slice(0, 1000)}`, {
       hold: MAX_TURN_MS,
       timeout: MAX_TURN_MS,
@@ -248,10 +248,10 @@ export class Updates {
 
   /** Fetches a value that is not in this node's memory. */
   #fetch(key: string, updates: readonly Update[]): Promise<Entry | undefined> {
-    const { engine, features } = this.#core
+    const { engine } = this.#core
     return waitFor(updates, async (timeout) => {
       const remoteEntry = await engine.remote?.get(key, { timeout })
-      await features.fetch(key, { timeout })
+      await engine.fetch?.(key, { timeout })
       return remoteEntry ?? engine.read(key)
     })
   }

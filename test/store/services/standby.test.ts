@@ -9,7 +9,7 @@ it.each(['it is stopped', 'the store closes'])(
     const scope = Object.assign(new EventEmitter(), { members: () => nodes.map((node) => ({ node })) })
     const [batchChanges, onClose] = [vi.fn(), vi.fn()]
     const host = { name: 'a', pg: () => scope }
-    const stop = batchWhileStandingBy(host as never, { features: { batchChanges }, onClose } as never, 'stock')
+    const stop = batchWhileStandingBy(host as never, { engine: { batchChanges }, onClose } as never, 'stock')
     const change = (event: string, ...instances: string[]): void => {
       nodes = instances
       scope.emit(event)

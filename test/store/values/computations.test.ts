@@ -24,7 +24,7 @@ function setUp() {
     clock,
     closed: false,
     counts: { computed: 0, failed: 0 },
-    options: { computeTimeout: 1000, stale: 0, terms: {}, engine: { capabilities: { ttl: true } } },
+    options: { computeTimeout: 1000, stale: 0, terms: {}, engine: { isEmbedded: false } },
     table: { read },
     gate: { holdsWrites: false },
     engine: { read, lease },

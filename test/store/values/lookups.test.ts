@@ -25,7 +25,7 @@ function setUp(entry?: FakeEntry, isRemote = false) {
     live: () => (isRemote ? undefined : core.entry),
     remote: isRemote ? { get: async () => entry } : undefined,
     isStale: ({ staleAt = 0 }: FakeEntry) => staleAt <= 10,
-    features: { fetch: async () => void Object.assign(core, { entry: { value: 'fetched' } }) },
+    engine: { fetch: async () => void Object.assign(core, { entry: { value: 'fetched' } }) },
   }
   const computations = { value: vi.fn(async (): Promise<FakeEntry> => ({ value: 'computed' })), refresh: vi.fn() }
   const lookups = new Lookups(core as never, computations as never, 'carts/')

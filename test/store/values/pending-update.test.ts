@@ -7,7 +7,7 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
 function pendingUpdate(request: Partial<UpdateRequest> = {}, options: SubmitOptions = {}) {
   const clock = new FakeClock(5000)
-  const core = { clock, features: { has: { increment: true } } } as unknown as StoreCore
+  const core = { clock } as unknown as StoreCore
   const reject = vi.fn()
   const fullRequest = { key: 'cart', name: 'cart', change: () => 1, lifetime: {}, hasOwnTtl: false, ...request }
   const host = { core, start: () => {}, settled: () => {} }

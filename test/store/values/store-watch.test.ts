@@ -19,8 +19,7 @@ function watchedTable() {
     return fetched.promise
   }
   const core = {
-    engine: { entries: () => entries, read: (key: string) => entries.get(key) },
-    features: { fetch },
+    engine: { fetch, entries: () => entries, read: (key: string) => entries.get(key) },
     gate: { isOpen: true },
     splitListeners: new Callbacks(),
     finishLoading: () => {},

@@ -13,16 +13,12 @@ export interface EngineUnderTest<Engine> {
 }
 
 /** The nodes and the engine of a check. */
-export abstract class EngineTrial<Engine extends { readonly capabilities: unknown }> {
+export abstract class EngineTrial<Engine> {
   readonly subject: EngineUnderTest<Engine>
 
   constructor(subject: EngineUnderTest<Engine>) {
     ok(subject.nodes.length >= 3, 'the fixture has fewer than three nodes')
     this.subject = subject
-  }
-
-  get capabilities(): Engine['capabilities'] {
-    return this.subject.engine.capabilities
   }
 
   node(index: number): TsunagiNode {

@@ -266,7 +266,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       await trial.listen('sensors')
       const direct = (node: string, message: Term): boolean => a.pubsub.directBroadcast(node, 'sensors', message)
       strictEqual(direct(trial.name(0), 'me'), true)
-      if (!trial.capabilities.directBroadcast) {
+      if (!trial.subject.engine.capabilities.directBroadcast) {
         throws(() => direct(trial.name(1), 'you'), { code: 'ERR_UNSUPPORTED' })
         return
       }
@@ -372,7 +372,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       await trial.settled()
 
       const counting = a.pubsub.count('sensors', { timeout: CHECK_TIMEOUT_MS })
-      if (!trial.capabilities.counts) {
+      if (!trial.subject.engine.capabilities.counts) {
         await rejects(counting, { code: 'ERR_UNSUPPORTED' })
         return
       }
@@ -391,10 +391,10 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       await trial.settled()
 
       const dispatch = (): boolean => a.pubsub.broadcast('sensors', 1, { dispatcher: 'Elixir.Phoenix.PubSub' })
-      if (trial.capabilities.dispatchers) dispatch()
+      if (trial.subject.engine.capabilities.dispatchers) dispatch()
       else throws(dispatch, { code: 'ERR_UNSUPPORTED' })
       await a.flushTo(b)
-      strictEqual(b.received.length, trial.capabilities.dispatchers ? 1 : 0)
+      strictEqual(b.received.length, trial.subject.engine.capabilities.dispatchers ? 1 : 0)
     },
   },
   {
@@ -402,7 +402,7 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
     async check(trial) {
       const [a, b, c] = await trial.subscribers()
       const retain = (message: Term): boolean => a.pubsub.broadcast('sensors', message, { retain: true })
-      if (!trial.capabilities.retained) {
+      if (!trial.subject.engine.capabilities.retained) {
         throws(() => retain(1), { code: 'ERR_UNSUPPORTED' })
         throws(() => b.pubsub.subscribe('sensors', { replay: true }), { code: 'ERR_UNSUPPORTED' })
         return

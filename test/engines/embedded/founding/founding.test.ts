@@ -25,7 +25,7 @@ function directoryWithData() {
   return directory
 }
 
-const server = { ...mesh(), name: 'redis', capabilities: { ...mesh().capabilities, disk: false }, limits: false }
+const server = { ...mesh(), name: 'redis', isEmbedded: false }
 
 describe('founding', () => {
   test('a lone node founds in its first update', async () => {

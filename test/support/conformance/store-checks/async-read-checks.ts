@@ -10,7 +10,7 @@ function keepNoneCheck(name: string, check: (stores: [Store, Store, Store]) => P
   return {
     name: `with keep: 'none', if supported, ${name}`,
     async check(trial) {
-      if (trial.subject.engine.keepNone) return check(await trial.stores({ keep: 'none' }))
+      if (!trial.subject.engine.isEmbedded) return check(await trial.stores({ keep: 'none' }))
       throws(() => trial.store(0, { keep: 'none' }), { code: 'ERR_UNSUPPORTED' })
     },
   }
@@ -141,7 +141,7 @@ export const ASYNC_READ_CHECKS: readonly Expectation<StoreTrial>[] = [
   {
     name: "shares a store between nodes with and without keep: 'none', if supported",
     async check(trial) {
-      if (!trial.subject.engine.keepNone) return
+      if (trial.subject.engine.isEmbedded) return
       const [remote, local] = [trial.store(0, { keep: 'none' }), trial.store(1)]
       const writes = Array.from({ length: 300 }, (_, i) => remote.put(`k${i % 100}`, i, wait))
       await Promise.all([...writes, local.ready(wait)])

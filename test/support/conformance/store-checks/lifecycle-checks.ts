@@ -81,17 +81,17 @@ export const LIFECYCLE_CHECKS: readonly Expectation<StoreTrial>[] = [
   {
     name: 'supports every durability level and the options that it declares, and rejects the rest',
     async check(trial) {
-      const { capabilities } = trial
+      const { isEmbedded } = trial.subject.engine
       const refused = (options: Omit<StoreOptions, 'engine'>): void => {
         throws(() => trial.store(0, { name: 'refused', ...options }), { code: 'ERR_UNSUPPORTED' })
       }
 
       const all: readonly Durability[] = ['local', 'majority', 'all']
-      if (!capabilities.loader) refused({ loader: trial.name(0) })
-      if (!capabilities.members) refused({ members: [trial.name(0)] })
-      if (!capabilities.disk) refused({ directory: '/nowhere' })
-      if (!trial.subject.engine.limits) refused({ maxEntries: 1 })
-      if (!trial.subject.engine.keep) refused({ keep: 'used' })
+      if (!isEmbedded) refused({ loader: trial.name(0) })
+      if (!isEmbedded) refused({ members: [trial.name(0)] })
+      if (!isEmbedded) refused({ directory: '/nowhere' })
+      if (!isEmbedded) refused({ maxEntries: 1 })
+      if (!isEmbedded) refused({ keep: 'used' })
 
       const [a, b] = await trial.stores()
       for (const durability of all) {

@@ -65,5 +65,5 @@ export function summarize({ value }: IteratorResult<{ type: string; key?: string
 
 /** The `keep` settings that an engine supports on every node. */
 export function keepSettings({ subject }: StoreTrial): readonly ('all' | 'none')[] {
-  return subject.engine.keepNone ? ['all', 'none'] : ['all']
+  return !subject.engine.isEmbedded ? ['all', 'none'] : ['all']
 }
