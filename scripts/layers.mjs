@@ -33,7 +33,7 @@ const LAYERS = {
   cluster: { layers: ['base', TERM, PEERS, KERNEL, 'node'], packages: ['postgres', '@kubernetes/client-node'] },
   pubsub: { layers: UP_TO_NODE, packages: [SCHEMA] },
   'elixir/serve': { layers: ['base', TERM] },
-  'elixir/client': { layers: ['base', TERM, KERNEL, 'node', 'calls'] },
+  'elixir/client': { layers: ['base', TERM, KERNEL, 'node', 'calls'], files: ['erlang/process/redaction.ts'] },
   'elixir/codegen': { layers: ['base', TERM, 'elixir/client'] },
   'store/engine': { layers: ['base', TERM, KERNEL, 'node'] },
   'store/values': { layers: UP_TO_ENGINE, packages: [SCHEMA] },

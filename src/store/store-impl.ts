@@ -11,14 +11,7 @@ import { WAIT_OPTIONS } from '../base/wait.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import type {
-  Change,
-  EngineContext,
-  EngineObserver,
-  EngineStatus,
-  ReadyOptions,
-  StoreEngine,
-} from './engine/engine.ts'
+import type { Change, EngineContext, EngineObserver, EngineStatus, ReadyOptions, StoreEngine } from './engine/engine.ts'
 import { FUNCTION_PREFIX } from './engine/function-keys.ts'
 import { loggableKey } from './engine/loggable-key.ts'
 import { IMPORT_MARKER_KEY, isBookkeepingKey, isServiceKey, SET_ASIDE_PREFIX } from './engine/service-keys.ts'

@@ -1,8 +1,8 @@
 /** @module-tag long */
 
 import { describe, expect, it } from 'vitest'
+import { redactedFields } from '../../src/erlang/process/redaction.ts'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
-import { redactedFields } from '../../src/erlang/term/redaction.ts'
 import { internalsOf } from '../../src/node/internals.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { Observatory, TailMessage } from '../../src/observe/schema/observatory.ts'

@@ -7,10 +7,10 @@ import { fileURLToPath } from 'node:url'
 import fc from 'fast-check'
 import { beforeAll, describe, expect, it } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
-import { noteRecord, type RecordMeta, setRecordMeta } from '../../src/erlang/term/ecto-records.ts'
 import { MAX_ENCODE_DEPTH } from '../../src/erlang/term/errors.ts'
 import { type Atom, atom, type DecodeOptions, type Term } from '../../src/erlang/term/index.ts'
 import { withUndefinedAtoms } from '../../src/erlang/term/json-values.ts'
+import { type Label, noteLabel, setLabel } from '../../src/erlang/term/labeled-maps.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
 import { LAST_RELEASE, releasedDirectory } from './build.ts'
@@ -75,9 +75,9 @@ const DATE_ENCODINGS: readonly Encoding[] = [
 ]
 
 function record<Fields extends object>(fields: Fields): Fields {
-  const meta = METAS[0] as RecordMeta
-  noteRecord(meta)
-  return setRecordMeta(fields, meta, '{}')
+  const meta = METAS[0] as Label
+  noteLabel(meta)
+  return setLabel(fields, meta, '{}')
 }
 
 /** Values for the codec's direct paths. Changing a byte by one makes neighboring keys equal. */

@@ -1,7 +1,8 @@
+import { existsSync } from 'node:fs'
 import fc from 'fast-check'
-import { noteRecord, ORIGIN, type RecordMeta, recordLabel, setRecordMeta } from '../../src/erlang/term/ecto-records.ts'
 import { atom, Float, isAtom, tuple } from '../../src/erlang/term/index.ts'
 import { toStruct } from '../../src/erlang/term/js-values.ts'
+import { type Label, labelKey, noteLabel, ORIGIN, setLabel } from '../../src/erlang/term/labeled-maps.ts'
 import { arbitraryTerm } from '../support/arbitrary-term.ts'
 import { arbitraryJsValue } from '../support/js-values.ts'
 
@@ -19,7 +20,11 @@ export type Codec = typeof import('../../src/erlang/term/encoder.ts') &
 const fieldOrigins: WeakMap<object, unknown>[] = []
 
 export async function loadCodec(root: string): Promise<Codec> {
-  fieldOrigins.push((await import(`${root}/src/erlang/term/ecto-records.ts`)).copiedFields)
+  const path = ['labeled-maps', 'ecto-records'].map((name) => `${root}/src/erlang/term/${name}.ts`).find(existsSync)
+  const { copiedFields, noteRecord } = await import(path as string)
+  fieldOrigins.push(copiedFields)
+  // An encoder looks for labels only after its own version has seen one.
+  noteRecord?.(METAS[0])
   const names = [
     'term/encoder',
     'term/decoder',
@@ -167,13 +172,13 @@ const cell = fc.oneof(
   fc.constantFrom(null, true, 7, 2.5, Uint8Array.of(0xc3, 0x28)),
 )
 
-export const METAS: readonly RecordMeta[] = [
+export const METAS: readonly Label[] = [
   ['Elixir.Order', 'loaded', '<<"orders">>', 'nil'],
   ['Elixir.Order', 'loaded', '<<"orders">>', '<<"acme">>'],
   ['%Elixir.Point', 'nil', 'nil', 'nil'],
 ]
 
-const LABELS = METAS.slice(0, 2).map((meta) => recordLabel(meta).name)
+const LABELS = METAS.slice(0, 2).map((meta) => labelKey(meta).name)
 
 /** Rows with few possible keys, so that some have the same shape and others differ slightly. */
 const row = fc
@@ -190,8 +195,8 @@ const row = fc
     if (kind === 'getter')
       return Object.defineProperty(fields, 'now', { enumerable: true, get: () => new Date(TIMESTAMP) })
     if (kind === 'plain') return fields
-    noteRecord(meta)
-    return setRecordMeta(kind === 'record' ? fields : new Map(pairs), meta, outline)
+    noteLabel(meta)
+    return setLabel(kind === 'record' ? fields : new Map(pairs), meta, outline)
   })
 
 export const value = fc.oneof(

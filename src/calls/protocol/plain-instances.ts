@@ -2,10 +2,10 @@
 // such as a `Date` or a registered type.
 import { types as nodeTypes } from 'node:util'
 import { setProperty } from '../../erlang/term/decoder.ts'
-import { copyRecordMeta } from '../../erlang/term/ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH } from '../../erlang/term/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { toStruct } from '../../erlang/term/js-values.ts'
+import { copyLabel } from '../../erlang/term/labeled-maps.ts'
 import { SharedParts } from '../../erlang/term/shared-parts.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
@@ -58,7 +58,7 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
     for (const [key, field] of Object.entries(value)) {
       if (keepsFunctions || typeof field !== 'function') setProperty(result, key, visit(field, key, `.${key}`) as Term)
     }
-    return copyRecordMeta(value, result)
+    return copyLabel(value, result)
   }
 
   try {

@@ -2,10 +2,10 @@
 // be any term, such as Ecto's `__meta__`, and can change with a deploy, so they are read from the node when needed.
 
 import { getOrAdd } from '../../base/maps.ts'
+import { redactedFields } from '../../erlang/process/redaction.ts'
 import { atom } from '../../erlang/term/atom.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
-import { redactedFields } from '../../erlang/term/redaction.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'

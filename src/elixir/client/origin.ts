@@ -1,10 +1,10 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
-import { noteRecord, ORIGIN, origins, type RecordMeta, recordMeta } from '../../erlang/term/ecto-records.ts'
+import { noteLabel, ORIGIN, origins, labelOf } from '../../erlang/term/labeled-maps.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
-import { readMeta } from './record-meta.ts'
+import { type RecordMeta, readMeta } from './record-meta.ts'
 import { structModule } from './terms.ts'
 import type { Type } from './type.ts'
 
@@ -101,7 +101,7 @@ export function rememberStruct<Value extends object>(
   secrets = NO_SECRETS,
 ): Value {
   const meta = outliner && (readMeta(term) ?? ([`%${structModule(term)}`, 'nil', 'nil', 'nil'] as const))
-  if (meta !== undefined) noteRecord(meta)
+  if (meta !== undefined) noteLabel(meta)
   for (const [name, { key }] of secrets) {
     Object.defineProperty(value, name, {
       enumerable: false,
@@ -133,7 +133,7 @@ export function findOrigin(value: unknown): ValueOrigin | undefined {
 /** Like {@link structName}, as atom text. */
 export function moduleOf(value: unknown): string | undefined {
   if (typeof value !== 'object' || value === null) return undefined
-  return structModule(findOrigin(value)?.term) ?? recordMeta(value)?.[0].replace(/^%/, '')
+  return structModule(findOrigin(value)?.term) ?? labelOf(value)?.[0].replace(/^%/, '')
 }
 
 /**

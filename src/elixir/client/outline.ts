@@ -22,7 +22,7 @@
 import { types } from 'node:util'
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { origins, recordOutline } from '../../erlang/term/ecto-records.ts'
+import { origins, carriedOutline } from '../../erlang/term/labeled-maps.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { entries, Float, isList, isMapLike, isTuple, type Term, Tuple, tuple } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
@@ -71,7 +71,7 @@ export function outlineStruct(fields: ReadonlyMap<string, Term>, secrets: Secret
 
 /** The outlines of a copy's fields. Undefined for other values, and for a copy that version 0.6.0 has made. */
 export function copiedOutlines(value: object): ReadonlyMap<string, Outline> | undefined {
-  const json = findOrigin(value) === undefined ? recordOutline(value) : undefined
+  const json = findOrigin(value) === undefined ? carriedOutline(value) : undefined
   return json === undefined ? undefined : new Map(Object.entries<Outline>(JSON.parse(json)))
 }
 

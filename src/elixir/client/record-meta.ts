@@ -1,12 +1,33 @@
-// Ecto's `__meta__` says which table and tenant a struct belongs to. See `term/ecto-records.ts` for how it travels.
+// Ecto's `__meta__` says which table and tenant a struct belongs to. A copy without it would reach Elixir as a bare map, or
+// be written to the wrong tenant, so it travels as the object's label. See `term/labeled-maps.ts` for the format.
+
 import { hasCode } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { sharedAcrossCopies } from '../../base/package-copies.ts'
 import { atom, atomName } from '../../erlang/term/atom.ts'
-import { type RecordMeta, recordMeta, seenRecords } from '../../erlang/term/ecto-records.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
+import { labelOf, watchLabels } from '../../erlang/term/labeled-maps.ts'
 import { parse } from '../../erlang/term/parser.ts'
 import { ExternalFun, isList, print, type Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { atomFields, atomMap, field, structModule } from './terms.ts'
+
+/**
+ * Which table an Ecto struct belongs to. All parts but `module` are Erlang text. For a struct without a table, they are
+ * `nil`, and `module` starts with `%`.
+ */
+export type RecordMeta = readonly [module: string, state: string, source: string, prefix: string]
+
+const MAX_SCHEMAS = 10_000
+
+/** The prefixes that have arrived, by schema. Two are enough to tell that one is not the schema's default. */
+const seenPrefixes = sharedAcrossCopies('prefixes.1', () => new Map<string, Set<string>>())
+
+watchLabels(({ 0: module, 3: prefix }) => {
+  if (prefix === 'nil' || seenPrefixes.size >= MAX_SCHEMAS) return
+  const prefixes = getOrAdd(seenPrefixes, module, () => new Set<string>())
+  if (prefixes.size < 2) prefixes.add(prefix)
+})
 
 /** The fields of `__meta__` that replace the schema's defaults. */
 export type MetaFields = Readonly<Partial<Record<'state' | 'source' | 'prefix', Term>>>
@@ -53,7 +74,7 @@ export function readMeta(struct: Term): RecordMeta | undefined {
 
 /** The metadata that a copy of a struct of `module` has brought along. */
 export function copiedMeta(value: object, module: string): MetaFields | undefined {
-  const meta = recordMeta(value)
+  const meta = labelOf(value)
   if (meta?.[0] !== module) return undefined
   return { state: parse(meta[1]), source: parse(meta[2]), prefix: parse(meta[3]) }
 }
@@ -74,7 +95,7 @@ export function putMeta(struct: Map<Term, Term>, changes: MetaFields): void {
 export async function rejectLostPrefixes(structs: readonly Term[], defaults: Term, call: CallElixir): Promise<void> {
   const [module, , , usual] = readMeta(defaults) ?? []
   if (module === undefined || structs.length === 0) return
-  if ([...(seenRecords.prefixes.get(module) ?? [])].every((prefix) => prefix === usual)) return
+  if ([...(seenPrefixes.get(module) ?? [])].every((prefix) => prefix === usual)) return
 
   const keys = await primaryKey(module, call)
   const hasKey = (struct: Term): boolean => keys.every((key) => (field(struct, key) ?? null) !== null)

@@ -8,11 +8,11 @@
 // running schema, or else like the term that it replaces.
 
 import { warnOnce } from '../../base/options.ts'
+import { redactedFields } from '../../erlang/process/redaction.ts'
 import { atom, isAtom } from '../../erlang/term/atom.ts'
 import { equal } from '../../erlang/term/equal.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { withUndefinedAtoms } from '../../erlang/term/json-values.ts'
-import { redactedFields } from '../../erlang/term/redaction.ts'
 import { isList, type Term } from '../../erlang/term/term.ts'
 import { isArray } from './collections.ts'
 import { describeLostFields, type FieldCheck, needsChecks, needsDefaults } from './defaults.ts'

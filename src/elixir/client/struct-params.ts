@@ -1,6 +1,6 @@
 // `params()` of a struct. Its fields are renamed, and so are those of its embeds, but the keys in a `:map` field are data.
 // The struct's declared type tells the two apart, or else the term that each field had when it was received.
-import { recordOutline } from '../../erlang/term/ecto-records.ts'
+import { carriedOutline } from '../../erlang/term/labeled-maps.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { definedEntries, isArray } from './collections.ts'
 import { keyFor, propertyNames, toSnakeCase } from './names.ts'
@@ -18,7 +18,7 @@ const unknownField: Type = stringKeyed(encodeUnknown, hasReceivedForm)
 
 function encodeStruct(value: object, encoding: Encoding): Term {
   const declared = new Map(Object.entries(knownStruct(moduleOf(value) as string).fields?.() ?? {}))
-  const outlines = new Map(Object.entries<Outline>(JSON.parse(recordOutline(value) ?? '{}')))
+  const outlines = new Map(Object.entries<Outline>(JSON.parse(carriedOutline(value) ?? '{}')))
   const names = propertyNames([...new Set([...declared.keys(), ...outlines.keys()])])
 
   return new Map(
@@ -39,7 +39,7 @@ function encodeField(name: string, item: unknown, type: Type, encoding: Encoding
 /** Exceptions and changesets have no outline. */
 function isEmbed(value: unknown): boolean {
   const module = moduleOf(value)
-  return module !== undefined && module !== 'Elixir.Range' && recordOutline(value as object) !== undefined
+  return module !== undefined && module !== 'Elixir.Range' && carriedOutline(value as object) !== undefined
 }
 
 function fieldType(declared: Type | undefined, outline: Outline | undefined): Type {

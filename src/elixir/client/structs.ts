@@ -1,7 +1,7 @@
 // Structs: objects with camelCase properties that remember their origin.
 import { getOrAdd } from '../../base/maps.ts'
 import { listOf, resolveOptions, string } from '../../base/options.ts'
-import { redactedFields } from '../../erlang/term/redaction.ts'
+import { redactedFields } from '../../erlang/process/redaction.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries } from './collections.ts'

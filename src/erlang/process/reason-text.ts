@@ -1,8 +1,8 @@
 import { printableLines } from '../../base/terminal-text.ts'
 import { atom, isAtom, quoteAtom } from '../term/atom.ts'
 import { Verbatim } from '../term/printer.ts'
-import { maskRedacted } from '../term/redaction.ts'
 import { entries, isList, isMapLike, isTuple, type MapLike, print, type Term, type Tuple, tuple } from '../term/term.ts'
+import { maskRedacted } from './redaction.ts'
 
 /** Maximum length of the text in characters. A reason can contain large terms. */
 const MAX_TEXT_LENGTH = 500

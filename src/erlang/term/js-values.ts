@@ -40,8 +40,8 @@ export const MAP_OR_BUFFER_MARKS = 2
  * The marks only tell that a BEAM node must get the atom, rather than `nil`.
  */
 export const STORED_UNDEFINED_MARKS = 2
-/** The number of wire marks before an Ecto record; see `ecto-records.ts`. */
-export const ECTO_RECORD_MARKS = 3
+/** The number of wire marks before a labeled map; see `labeled-maps.ts`. */
+export const LABELED_MAP_MARKS = 3
 
 export const MARK_KEY: Atom = atom('__js__')
 export const MARK_VALUE: Atom = atom('tsunagi')

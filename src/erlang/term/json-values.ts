@@ -3,9 +3,9 @@ import { types } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
 import { atom, isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
-import { copyRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { UnmarkedMaps } from './js-values.ts'
+import { copyLabel } from './labeled-maps.ts'
 import { SharedParts } from './shared-parts.ts'
 import { type DecodeOptions, type EncodeOptions, ImproperList, isTuple, NativeRecord, type Term } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
@@ -94,7 +94,7 @@ function convertObject(value: object, step: string, parent: PathNode): Term {
     const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, current)
     if (item !== undefined) setProperty(result, key, item)
   }
-  return copyRecordMeta(value, result)
+  return copyLabel(value, result)
 }
 
 function convertMap(map: ReadonlyMap<unknown, unknown>, current: PathNode): Term {

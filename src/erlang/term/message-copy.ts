@@ -2,10 +2,10 @@
 // is copied from a template. Everything else passes through the codec, which also rejects what could not be sent.
 import { detachBytes } from '../../base/detach-bytes.ts'
 import { Decoder } from './decoder.ts'
-import { copyRecordMeta, noteFields } from './ecto-records.ts'
 import { encodeTerm } from './encode.ts'
 import { exact } from './exact.ts'
 import { UnmarkedMaps } from './js-values.ts'
+import { copyLabel, noteFields } from './labeled-maps.ts'
 import { ExternalFun, Float, Fun, ImproperList, type Term, type TermOptions } from './term.ts'
 import { type TypeRegistry, typesOf } from './type-registry.ts'
 import { fromTemplate, MAX_DEPTH, ObjectTemplate, type Template, toTemplate } from './value-template.ts'
@@ -66,9 +66,9 @@ class BuiltTemplate extends ObjectTemplate {
 /** The marks of the original decide how a copy is encoded if its receiver sends it on. */
 function mapTemplate(original: Map<Term, Term>, pairs: Template): Template {
   const isUnmarked = UnmarkedMaps.has(original)
-  const record = copyRecordMeta(original, {})
+  const record = copyLabel(original, {})
   return new BuiltTemplate(() => {
-    const map = copyRecordMeta(record, new Map(fromTemplate(pairs) as [Term, Term][]))
+    const map = copyLabel(record, new Map(fromTemplate(pairs) as [Term, Term][]))
     if (isUnmarked) UnmarkedMaps.add(map)
     return noteFields(map)
   })

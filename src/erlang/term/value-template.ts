@@ -2,7 +2,7 @@
 // decoding again, because the strings are shared, and the template knows where the nested objects are.
 // `bench/store/copies.mjs` measures it.
 import { isAtom } from './atom.ts'
-import { copyRecordMeta, noteFields, origins, recordMeta } from './ecto-records.ts'
+import { copyLabel, noteFields, origins, labelOf } from './labeled-maps.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
 import { isIterable } from './lost-data.ts'
 import { type Term, Tuple } from './term.ts'
@@ -130,15 +130,15 @@ class FieldsTemplate extends ObjectTemplate {
   }
 
   copy(): object {
-    // The spread also carries over the symbol that marks an Ecto record.
+    // The spread also carries over the symbol that marks a labeled map.
     const fields: Record<string, unknown> = { ...this.#fields }
     for (const key of this.#nested) fields[key] = (fields[key] as ObjectTemplate).copy()
     return fields
   }
 }
 
-/** A converted struct. As in a decoded one, the objects in its fields keep their Elixir types when they are sent alone. */
-class RecordTemplate extends FieldsTemplate {
+/** A labeled map. As in a decoded one, the objects in its fields keep their outlines when they are sent alone. */
+class LabeledTemplate extends FieldsTemplate {
   override copy(): object {
     return noteFields(super.copy())
   }
@@ -183,16 +183,16 @@ function listTemplate(list: readonly unknown[], depth: number, other: Fallback):
 
 function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectTemplate | typeof NO_TEMPLATE {
   const keys = Object.keys(object)
-  const isRecord = recordMeta(object) !== undefined
-  if (keys.length > MAX_SPREAD_KEYS && !isRecord) {
+  const isLabeled = labelOf(object) !== undefined
+  if (keys.length > MAX_SPREAD_KEYS && !isLabeled) {
     const values = listTemplate(Object.values(object), depth, other)
     return values === NO_TEMPLATE ? values : new TableTemplate(keys, values as ObjectTemplate)
   }
 
   // A spread of an original struct would share its term, whereas a decoded copy has only an outline.
   const fields: Record<string, unknown> =
-    isRecord || keys.length > MAX_COMPACT_KEYS
-      ? copyRecordMeta(object, Object.fromEntries(Object.entries(object)))
+    isLabeled || keys.length > MAX_COMPACT_KEYS
+      ? copyLabel(object, Object.fromEntries(Object.entries(object)))
       : { ...object }
   let nested: string[] | undefined
   for (const key of keys) {
@@ -204,5 +204,5 @@ function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectT
     nested ??= []
     nested.push(key)
   }
-  return isRecord && nested ? new RecordTemplate(fields, nested) : new FieldsTemplate(fields, nested ?? NO_KEYS)
+  return isLabeled && nested ? new LabeledTemplate(fields, nested) : new FieldsTemplate(fields, nested ?? NO_KEYS)
 }

@@ -9,8 +9,7 @@ import {
   SERVICE_PREFIX,
   splitStateKey,
 } from '../engine/service-keys.ts'
-import type { Version } from '../engine/version.ts'
-import { toFencingToken } from '../engine/version.ts'
+import { toFencingToken, type Version } from '../engine/version.ts'
 import { type FunctionDefinition, readDefinition } from '../functions/definition.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import {

@@ -397,8 +397,7 @@ export class Roles {
     await Promise.race([request.granted, written])
     if (durability === 'all') await written
     // While a snapshot's changes are being delivered, the queue is behind the table and may even lack this candidate.
-    if (timeout === 0 && !this.#core.engine.isCurrent)
-      await Promise.race([request.granted, this.#core.engine.ready()])
+    if (timeout === 0 && !this.#core.engine.isCurrent) await Promise.race([request.granted, this.#core.engine.ready()])
     if (request.fence > 0) return
 
     const { kind, name } = request

@@ -1,9 +1,9 @@
-import { recordMeta } from '../../erlang/term/ecto-records.ts'
+import { labelOf } from '../../erlang/term/labeled-maps.ts'
 
-/** Excludes subclasses such as tuples, Ecto records, and objects that `toJSON` would replace. */
+/** Excludes subclasses such as tuples, labeled maps, and objects that `toJSON` would replace. */
 function isExactly(value: unknown, type: ArrayConstructor | ObjectConstructor): boolean {
   if (typeof value !== 'object' || value === null) return false
-  return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value) && recordMeta(value) === undefined
+  return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value) && labelOf(value) === undefined
 }
 
 /**

@@ -10,9 +10,9 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import * as elixir from '../../../src/elixir/client/index.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
-import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
 import { atom, decode, encode, equal, Float, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { type Label, labelKey, labelOf, setLabel } from '../../../src/erlang/term/labeled-maps.ts'
 import { Actor } from '../../../src/index.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { seed } from '../../support/seed.ts'
@@ -76,7 +76,7 @@ async function sent(value: unknown, type = t.term, ...params: object[]): Promise
 }
 
 const copyOf = (value: unknown) => decode(encodeMarked(value as Term)) as Loose
-const copyWithoutOutline = (value: Loose) => setRecordMeta(copyOf(value), recordMeta(value) as RecordMeta)
+const copyWithoutOutline = (value: Loose) => setLabel(copyOf(value), labelOf(value) as Label)
 
 function expectSame(actual: Term, expected: Term): void {
   expect(equal(actual, expected) || `${print(actual)}\nis not\n${print(expected)}`).toBe(true)
@@ -457,7 +457,7 @@ describe.each([
   })
 
   it('cannot supply the outline', async () => {
-    const body = { [recordLabel(recordMeta(original) as RecordMeta).name]: '{"id":":evil"}', id: 'evil' }
+    const body = { [labelKey(labelOf(original) as Label).name]: '{"id":":evil"}', id: 'evil' }
     await expect(sent(copyOf({ ...prepare(original), ...body }))).rejects.toThrow('expected an integer')
   })
 })

@@ -9,8 +9,8 @@ import {
   t,
 } from '../../../src/elixir/client/index.ts'
 import { killedError, raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
-import { setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { setLabel } from '../../../src/erlang/term/labeled-maps.ts'
 
 type Client = Record<'run' | 'toString' | 'onModuleInit', (...args: unknown[]) => Promise<unknown>>
 
@@ -142,8 +142,7 @@ describe('a result that does not fit its type', () => {
 
 describe('a struct without a redacted field', () => {
   const meta = { __struct__: atom('Elixir.Ecto.Schema.Metadata'), state: atom('built'), source: 'users', prefix: null }
-  const record = (name: string, fields: object) =>
-    setRecordMeta(fields, [`Elixir.${name}`, 'loaded', '<<"users">>', 'nil'])
+  const record = (name: string, fields: object) => setLabel(fields, [`Elixir.${name}`, 'loaded', '<<"users">>', 'nil'])
 
   it.each<[string, boolean, (name: string) => object]>([
     ['a copy that Tsunagi made', true, (name) => record(name, { id: 1 })],

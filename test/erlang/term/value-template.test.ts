@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
-import { noteRecord, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'
+import { labelOf, noteLabel, setLabel } from '../../../src/erlang/term/labeled-maps.ts'
 import { fromTemplate, NO_TEMPLATE, toTemplate } from '../../../src/erlang/term/value-template.ts'
 import { seed } from '../../support/seed.ts'
 
@@ -40,9 +40,9 @@ it('makes equal copies, with their keys in order, that share no mutable part', (
 
 it.each([1, 20, 70])('keeps the origin of an Ecto record with %i fields', (length) => {
   const meta = ['Elixir.Shop.User', 'loaded', '<<"users">>', 'nil'] as const
-  noteRecord(meta)
-  const record = setRecordMeta(Object.fromEntries(padding(length)), meta)
-  expect(recordMeta(fromTemplate(toTemplate(record)))).toEqual(meta)
+  noteLabel(meta)
+  const record = setLabel(Object.fromEntries(padding(length)), meta)
+  expect(labelOf(fromTemplate(toTemplate(record)))).toEqual(meta)
 })
 
 it.each([new Map(), new Uint8Array(1), new URL('http://localhost'), () => {}])('has none for %o', (part) => {

@@ -1,10 +1,10 @@
 import { asBuffer } from '../../../base/layout.ts'
 import { printableWithColors } from '../../../base/terminal-text.ts'
 import type { NodeCore } from '../../peers/node-core.ts'
+import { maskRedacted } from '../../process/redaction.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, decode, encode, ImproperList, isTuple, Pid, print, type Term, tuple } from '../../term/index.ts'
-import { maskRedacted } from '../../term/redaction.ts'
 import { isList } from '../../term/term.ts'
 import { isDiscarded, writeLogEvent } from './log-event.ts'
 

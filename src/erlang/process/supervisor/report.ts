@@ -1,10 +1,10 @@
 import { errorMessageWithName } from '../../../base/errors.ts'
 import type { Pid } from '../../term/identifiers.ts'
-import { maskRedacted } from '../../term/redaction.ts'
 import { print, type Term } from '../../term/term.ts'
 import { ExitError } from '../exit-reason.ts'
 import type { LocalProcess } from '../local-process.ts'
 import { reasonText, termText } from '../reason-text.ts'
+import { maskRedacted } from '../redaction.ts'
 import type { Child } from './children.ts'
 import { childKey } from './options.ts'
 

@@ -1,8 +1,8 @@
 import { expect, it, vi } from 'vitest'
 import { stderrLogger } from '../../../../src/base/logger.ts'
 import { writeLogEvent } from '../../../../src/erlang/kernel/rpc/log-event.ts'
+import { redactedFields } from '../../../../src/erlang/process/redaction.ts'
 import { atom, charlist, type Term, tuple } from '../../../../src/erlang/term/index.ts'
-import { redactedFields } from '../../../../src/erlang/term/redaction.ts'
 import { Cluster } from '../../../support/cluster.ts'
 
 const event = (text: string) => tuple(atom('log'), atom('error'), text, {})

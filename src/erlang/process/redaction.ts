@@ -1,9 +1,9 @@
 // Elixir's `Inspect` hides the redacted fields of a struct, but a raw term has them all. Terms are masked before they
 // become part of an error message or a log line.
 import { sharedAcrossCopies } from '../../base/package-copies.ts'
-import { atom, atomName } from './atom.ts'
-import { ImproperList, isTuple, type Term, Tuple } from './term.ts'
-import { isMap, isPlainObject } from './type-guards.ts'
+import { atom, atomName } from '../term/atom.ts'
+import { ImproperList, isTuple, type Term, Tuple } from '../term/term.ts'
+import { isMap, isPlainObject } from '../term/type-guards.ts'
 
 /**
  * The redacted fields of each module, which `tsunagi/elixir` registers. They are global, because a struct can also
