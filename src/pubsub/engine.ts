@@ -43,14 +43,8 @@ export interface DropDetail {
 export interface EngineCapabilities {
   /** A broadcast can name the dispatcher that receiving nodes use. */
   readonly dispatchers: boolean
-  /** A message can be sent to a single node. */
-  readonly directBroadcast: boolean
-  /** Other nodes can be asked for their number of subscribers. */
-  readonly counts: boolean
   /** Retained values are replicated, so that late subscribers on every node can get the latest value. */
   readonly retained: boolean
-  /** Presence works over this engine. Requires direct broadcasts, `nodeUp` and `nodeDown`. */
-  readonly presence: boolean
 }
 
 /** A message to send. */
@@ -178,10 +172,10 @@ export interface Engine {
   /** The names of the other nodes in the pub/sub. */
   nodes(): readonly string[]
   /** The number of subscriptions to a topic on each other node. Nodes that do not reply in time are omitted. */
-  count?(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>>
-  /** @internal Whether the broker confirms that a node is not connected to it. Must not reject. */
+  count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>>
+  /** Whether the broker confirms that a node is not connected to it. Must not reject. */
   isDetached?(node: string): Promise<boolean>
-  /** @internal Called when the application uses a feature that needs unique node names. */
+  /** Called when the application uses a feature that needs unique node names. */
   markNamesAsUsed?(): void
   /** Resolves when no broadcast is waiting for node discovery. Must not reject. */
   flush?(): Promise<void>
@@ -195,6 +189,7 @@ export interface Engine {
 export interface EngineFactory {
   /** Shown in logs and by `inspect`: `mesh`. */
   readonly name: string
+  /** @internal */
   readonly capabilities: EngineCapabilities
   /** @internal @throws OptionError, TsunagiError `ERR_NAME_TAKEN` */
   open(context: EngineContext): Engine

@@ -16,7 +16,6 @@ import { SharedMessage } from './delivery.ts'
 import type {
   DropCause,
   Engine,
-  EngineCapabilities,
   EngineContext,
   Incoming,
   Outgoing,
@@ -36,7 +35,6 @@ import {
   type ProcessOptions,
   type StreamOptions,
   tolerantTerms,
-  unsupported,
 } from './pubsub-options.ts'
 import { type PubSubEvent, type PubSubEvents, PubSubReports, type PubSubStats } from './pubsub-reports.ts'
 import { Replay } from './replay.ts'
@@ -124,10 +122,6 @@ export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
       terms: options.terms,
       hasSubscribers: (topic) => this.#subscribers.has(topic),
     })
-  }
-
-  get capabilities(): EngineCapabilities {
-    return this.#options.engine.capabilities
   }
 
   get engine(): string {
@@ -240,7 +234,6 @@ export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
 
   directBroadcast(node: string, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
     const outgoing = this.#outgoing(topic, message, options, false)
-    if (!this.capabilities.directBroadcast) throw unsupported('broadcasts to one node', this.#options.engine.name)
     if (options !== INTERNAL_PROTOCOL) this.#engine.markNamesAsUsed?.()
     if (string(node, 'node') !== this.#host.name) {
       const belowHighWater = this.#engine.direct(node, outgoing)
@@ -271,7 +264,6 @@ export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
     rejectUnknownOptions(options, WAIT_OPTIONS)
     options.signal?.throwIfAborted()
     this.#assertOpen()
-    if (this.#engine.count === undefined) throw unsupported('counts of subscribers', this.#options.engine.name)
     const others = await this.#engine.count(topic, options)
     return new Map([[this.#host.name, this.#subscribers.count(topic)], ...others])
   }

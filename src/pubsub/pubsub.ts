@@ -2,7 +2,7 @@ import type { EventEmitter } from 'node:events'
 import type { WaitOptions } from '../base/wait.ts'
 import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import type { Pid, Sendable, Term } from '../erlang/term/index.ts'
-import type { EngineCapabilities, ReadyOptions } from './engine.ts'
+import type { ReadyOptions } from './engine.ts'
 import type { TopicCount } from './local-delivery.ts'
 import type { Presence } from './presence/presence.ts'
 import type { PresenceOptions } from './presence/presence-options.ts'
@@ -27,8 +27,6 @@ import type { Subscription } from './subscription.ts'
 export interface PubSub extends EventEmitter<PubSubEvents>, AsyncDisposable {
   /** The name without the `Elixir.` prefix. */
   readonly name: string
-  /** The optional features of the engine. */
-  readonly capabilities: EngineCapabilities
   /** The name of the engine: `mesh`, `nats`. */
   readonly engine: string
   readonly closed: boolean
@@ -134,7 +132,7 @@ export interface PubSub extends EventEmitter<PubSubEvents>, AsyncDisposable {
    * Returns the number of subscriptions to a topic on this and other Tsunagi nodes, by node. BEAM nodes and nodes that
    * do not reply in time are omitted. Pattern subscriptions are not counted.
    *
-   * @throws TsunagiError `ERR_UNSUPPORTED`, `ERR_CLOSED`; the signal's reason
+   * @throws TsunagiError `ERR_CLOSED`; the signal's reason
    */
   count(topic: string, options?: WaitOptions): Promise<Map<string, number>>
 
@@ -143,8 +141,7 @@ export interface PubSub extends EventEmitter<PubSubEvents>, AsyncDisposable {
    * `Phoenix.Presence` or `Phoenix.Tracker` of the same name on BEAM nodes. Another call with the same name returns the
    * same object. `M` is the type of the metadata, which is not checked at run time.
    *
-   * @throws OptionError, including when the options differ from the first call; TsunagiError `ERR_CLOSED`,
-   *   `ERR_UNSUPPORTED`
+   * @throws OptionError, including when the options differ from the first call; TsunagiError `ERR_CLOSED`
    */
   presence<M extends object = Meta>(options: PresenceOptions): Presence<M>
 

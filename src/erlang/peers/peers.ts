@@ -2,8 +2,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { SignalHandler } from '../link/control-reader.ts'
 import { ConnectError } from '../link/errors.ts'
-import type { Decision } from '../link/handshake-state.ts'
-import { resolveCollision } from '../link/handshake-state.ts'
+import { type Decision, resolveCollision } from '../link/handshake-state.ts'
 import type { Link, LinkDownReason, LinkOptions } from '../link/link.ts'
 import type { Established } from '../link/setup.ts'
 import type { ProcessSystem } from '../process/process-system.ts'
@@ -258,11 +257,6 @@ export class DiscoveredNames {
   filter(owner: string, includes: ((name: string) => boolean) | undefined): void {
     if (includes === undefined) this.#filters.delete(owner)
     else this.#filters.set(owner, includes)
-  }
-
-  /** Whether there is a topology. */
-  get isFiltered(): boolean {
-    return this.#filters.size > 0
   }
 
   includes(name: string): boolean {

@@ -46,7 +46,7 @@ export function mesh(options: MeshOptions = {}): EngineFactory {
 
 class EmbeddedPubSubFactory implements EngineFactory {
   readonly name = 'mesh'
-  readonly capabilities = { dispatchers: true, directBroadcast: true, counts: true, retained: true, presence: true }
+  readonly capabilities = { dispatchers: true, retained: true }
   readonly #options: Defined<MeshOptions>
 
   constructor(options: Defined<MeshOptions>) {

@@ -401,10 +401,6 @@ export class Presences {
   }
 
   #add(options: ReturnType<typeof resolvePresenceOptions>): Presence {
-    const { capabilities, name } = this.#host.pubsub
-    if (!capabilities.presence) {
-      throw new TsunagiError('ERR_UNSUPPORTED', `the engine of the pub/sub ${name} does not support presence`)
-    }
     const presence = withoutContext(() => new PresenceImpl(options, this.#host, () => this.#open.delete(options.name)))
     this.#open.set(options.name, presence)
     return presence

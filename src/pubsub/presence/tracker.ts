@@ -4,7 +4,6 @@ import { type DecodeOptions, type EncodeOptions, type Pid, Reference, type Term 
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { LOSSLESS } from '../delivery.ts'
-import type { EngineCapabilities } from '../engine.ts'
 import type { BroadcastOptions, CallbackOptions } from '../pubsub-options.ts'
 import type { Subscription } from '../subscription.ts'
 import { type Delta, DeltaGenerations, extractDelta, type Mergeable } from './delta.ts'
@@ -352,7 +351,6 @@ export interface PresenceHost {
   readonly pubsub: {
     readonly name: string
     readonly closed: boolean
-    readonly capabilities: EngineCapabilities
     nodes(): readonly string[]
     ready(options: { nodes: number; timeout: number }): Promise<void>
     on(event: 'nodeup', listener: (node: string) => void): unknown

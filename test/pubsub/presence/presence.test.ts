@@ -312,7 +312,6 @@ describeEngines('a presence', (on) => {
       nodes: { value: () => [] },
       on: { value: () => pubsub },
       localBroadcast: { value: () => {} },
-      capabilities: { value: pubsub.capabilities },
       closed: { value: false },
     })
     const host = { pubsub: failing, node, terms: {}, hasSubscribers: () => false }

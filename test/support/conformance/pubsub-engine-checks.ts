@@ -40,7 +40,6 @@ class TestSubscriber {
 
   constructor(pubsub: PubSub) {
     this.pubsub = pubsub
-    if (pubsub.capabilities === undefined) throw new Error('the pub/sub has no capabilities')
     pubsub.subscribe(FENCE, { onMessage: (fence) => this.#fences.get(fence)?.() })
   }
 
@@ -266,10 +265,6 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       await trial.listen('sensors')
       const direct = (node: string, message: Term): boolean => a.pubsub.directBroadcast(node, 'sensors', message)
       strictEqual(direct(trial.name(0), 'me'), true)
-      if (!trial.subject.engine.capabilities.directBroadcast) {
-        throws(() => direct(trial.name(1), 'you'), { code: 'ERR_UNSUPPORTED' })
-        return
-      }
 
       direct(trial.name(1), 'you')
       direct('nobody@127.0.0.1', 'nobody')
@@ -372,10 +367,6 @@ const CHECKS: readonly Expectation<PubSubTrial>[] = [
       await trial.settled()
 
       const counting = a.pubsub.count('sensors', { timeout: CHECK_TIMEOUT_MS })
-      if (!trial.subject.engine.capabilities.counts) {
-        await rejects(counting, { code: 'ERR_UNSUPPORTED' })
-        return
-      }
       deepStrictEqual(Object.fromEntries(await counting), {
         [trial.name(0)]: 0,
         [trial.name(1)]: 2,

@@ -52,13 +52,7 @@ const RULES = {
   silentHeartbeats: [integer(2, 1000), 3],
 } as const
 
-const capabilities: EngineCapabilities = Object.freeze({
-  dispatchers: false,
-  directBroadcast: true,
-  counts: true,
-  retained: false,
-  presence: true,
-})
+const capabilities: EngineCapabilities = { dispatchers: false, retained: false }
 
 /**
  * Carries messages over a NATS server or cluster. Use it for clusters that are too large for a full mesh, or for nodes

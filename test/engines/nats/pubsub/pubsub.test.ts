@@ -583,7 +583,6 @@ describeTools('the NATS engine', ['nats-server'], () => {
     const run = new AsyncFunction('node', 'nats', 'token', block)
     await run(node, (options: NatsOptions) => nats({ ...options, servers: [scene.server.address] }), 'secret')
     const pubsub = node.pubsub('MyApp.PubSub')
-    expect(pubsub.capabilities).toMatchObject({ dispatchers: false, retained: false, directBroadcast: true })
     await pubsub.ready({ timeout: patience })
   })
 
