@@ -1,5 +1,6 @@
 /**
- * A library that emits declarations must be able to name every type that it infers from Tsunagi.
+ * A library that emits declarations must be able to name every type that it infers from Tsunagi, and to mock or wrap
+ * the public interfaces. The declarations must also be complete after the build has stripped their internal members.
  *
  * @module-tag build
  * @module-tag slow
@@ -69,6 +70,43 @@ export const leader = store.leader('billing')
 export const service = store.service('stock', () => ({ handleCall: () => 1 }))
 `
 
+const MOCKABLE =
+  `TsunagiNode LocalNode Global PgScope Supervisor Topology PubSub Topic Subscription MessageStream Presence
+Store Values StoreWatch Leader Singleton Service ServiceClient ServiceState`.split(/\s/)
+
+/** A mapped type has only the public members, so these fail for a class with private ones. */
+const MOCKS = `
+import type { Global, LocalNode, PgScope, Supervisor, TsunagiNode } from 'tsunagi'
+import type { Topology } from 'tsunagi/cluster'
+import type { MessageStream, Presence, PubSub, Subscription, Topic } from 'tsunagi/pubsub'
+import type { Leader, Service, ServiceClient, ServiceState, Singleton, Store, StoreWatch, Values } from 'tsunagi/store'
+
+type Mock<T> = { [K in keyof T]: T[K] }
+
+${MOCKABLE.map((type) => `export const mock${type} = (mock: Mock<${type}>): ${type} => mock`).join('\n')}
+
+export const singleton: Singleton = { name: 'cron', isRunning: true, async close() {}, async [Symbol.asyncDispose]() {} }
+
+export const loggingValues = (values: Values): Values => ({
+  ...values,
+  put(key, value, options) {
+    console.log(key)
+    return values.put(key, value, options)
+  },
+})
+
+export const withStore = (node: TsunagiNode, store: Store): TsunagiNode => ({ ...node, store: () => store })
+`
+
+/** Imports nothing but the main entry point. */
+const APPLICATION = `
+import { startNode } from 'tsunagi'
+
+export const node = await startNode()
+export const store = node.store()
+export const pubsub = node.pubsub('App')
+`
+
 const METHODS = {
   TsunagiNode: ['proxy', 'actor', 'rpc', 'spawn', 'start', 'pubsub', 'store', 'leave'],
   Store: ['get', 'put', 'increment', 'watch', 'lock', 'singleton', 'leader', 'service'],
@@ -88,14 +126,17 @@ const compilerOptions = {
   typeRoots: [join(top, 'node_modules/@types')],
   types: ['node'],
   strict: true,
-  skipLibCheck: true,
   declaration: true,
   emitDeclarationOnly: true,
 }
 
-it('declarations that are inferred from the main methods compile', { timeout: 120_000 }, async () => {
+it.for([
+  ['declarations that are inferred from the main methods', [LIBRARY, ...wrappers].join('\n')],
+  ['declarations that are inferred from the main entry point alone', APPLICATION],
+  ['mocks and wrappers', MOCKS],
+] as const)('%s compile', { timeout: 120_000 }, async ([, source]) => {
   using folder = new Folder({
-    'index.mts': [LIBRARY, ...wrappers].join('\n'),
+    'index.mts': source,
     'tsconfig.json': JSON.stringify({ compilerOptions, files: ['index.mts'] }),
   })
   // Through a link, the compiler could name unexported types by their paths.
