@@ -1,6 +1,6 @@
-// Generates biome.layers.json beside this file: the lint rules that limit what each layer may import.
+// Generates biome.layers.json beside this file: the lint rules that limit what each group and layer may import.
 // Usage: node scripts/layers.mjs [--check]
-import { readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
 
 const [TERM, EPMD, LINK, PROCESS, PEERS, KERNEL] = ['term', 'epmd', 'link', 'process', 'peers', 'kernel'].map(
@@ -12,9 +12,38 @@ const UP_TO_ENGINE = ['base', TERM, 'store/engine']
 const UP_TO_LOCKS = [...UP_TO_NODE, 'store/engine', 'store/values', 'store/locks']
 const UP_TO_STORE = [...UP_TO_LOCKS, 'store/services', 'store/functions', 'store/backup', 'store']
 /** Everything below `actors`, except for the engines. */
-const CORE = [...UP_TO_STORE, EPMD, LINK, PEERS, 'calls', 'cluster', 'pubsub']
+const UP_TO_ACTORS = [...UP_TO_STORE, EPMD, LINK, PEERS, 'calls', 'cluster', 'pubsub']
 const SCHEMA = '@standard-schema/spec'
 const PUBLIC_ENTRIES = ['index.ts', '{pubsub,store}/index.ts']
+
+/**
+ * The three groups of `src/`, from the bottom up. No group imports a later one. From an earlier group, a layer sees only
+ * the files that the group `offers`, and the exceptions in its own `files`.
+ */
+const GROUPS = {
+  core: {
+    folders: ['base', 'erlang', 'calls', 'node', 'cluster', 'pubsub'],
+    offers: [
+      'base/**',
+      'erlang/term/**',
+      'erlang/process/{process,gen-server,service-process,from}.ts',
+      'erlang/kernel/pg/pg-scope.ts',
+      'node/{local-node,internals,node-internals,readiness,shutdown,shutdown-phases}.ts',
+      'cluster/{index,topology,strategy}.ts',
+      'pubsub/{index,pubsub,pubsub-options,engine}.ts',
+    ],
+  },
+  state: {
+    folders: ['store', 'engines', 'actors'],
+    offers: [
+      'store/{index,store,store-options,store-defaults}.ts',
+      'store/engine/{engine,store-error,version}.ts',
+      'engines/database/*/index.ts',
+      'actors/api/*.ts',
+    ],
+  },
+  optional: { folders: ['elixir', 'observe', 'start', 'adapters', 'testing', 'config', 'cli'], offers: [] },
+}
 
 /**
  * The folders of `src/`, with the layers, packages and single files that each may import. A folder that is listed here
@@ -33,19 +62,22 @@ const LAYERS = {
   cluster: { layers: ['base', TERM, PEERS, KERNEL, 'node'], packages: ['postgres', '@kubernetes/client-node'] },
   pubsub: { layers: UP_TO_NODE, packages: [SCHEMA] },
   'elixir/serve': { layers: ['base', TERM] },
-  'elixir/client': { layers: ['base', TERM, KERNEL, 'node', 'calls'], files: ['erlang/process/redaction.ts'] },
+  'elixir/client': {
+    layers: ['base', TERM, 'node'],
+    files: ['calls/{caller/selector,protocol/proxy}.ts', 'erlang/{kernel/rpc/outcome,process/redaction}.ts'],
+  },
   'elixir/codegen': { layers: ['base', TERM, 'elixir/client'] },
   'store/engine': { layers: ['base', TERM, KERNEL, 'node'] },
   'store/values': { layers: UP_TO_ENGINE, packages: [SCHEMA] },
   'store/locks': { layers: [...UP_TO_ENGINE, 'store/values'] },
-  'store/services': { layers: UP_TO_LOCKS },
+  'store/services': { layers: UP_TO_LOCKS, files: ['erlang/process/failing-calls.ts'] },
   'store/functions': { layers: UP_TO_ENGINE, packages: ['acorn', 'eslint-scope'] },
   'store/backup': { layers: [...UP_TO_LOCKS, 'store/functions'] },
   store: { layers: UP_TO_STORE },
-  'engines/embedded': { layers: [...UP_TO_NODE, 'store/engine'] },
+  'engines/embedded': { layers: [...UP_TO_NODE, 'store/engine'], files: ['node/initial-discovery.ts'] },
   'engines/nats': {
     layers: ['base', TERM, 'pubsub'],
-    files: ['node/{internals,readiness,shutdown}.ts'],
+    files: ['node/{internals,readiness,shutdown}.ts', 'pubsub/pattern.ts'],
     packages: ['@nats-io/*'],
   },
   'engines/database': {
@@ -56,14 +88,35 @@ const LAYERS = {
     ],
     packages: ['ioredis'],
   },
-  actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },
+  // An actor call is a typed call with its own routing.
+  actors: { layers: [...UP_TO_STORE, 'pubsub'], files: ['calls/**', 'erlang/kernel/rpc/exposed.ts'] },
+  // Reports read the counters and states of the other groups.
   observe: {
-    layers: [...CORE, 'actors'],
+    layers: [...UP_TO_ACTORS, 'actors'],
+    files: [
+      'calls/**',
+      'actors/**',
+      'erlang/{link,peers,process}/**',
+      'erlang/kernel/rpc/outcome.ts',
+      'cluster/topology-reports.ts',
+      'pubsub/pubsub-{impl,reports}.ts',
+      'store/{store-impl,locks/candidates}.ts',
+      'store/engine/{actor-keys,loggable-key}.ts',
+      'store/values/{key-search,store-core}.ts',
+    ],
     packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
   },
+  // The composition root builds the implementations.
   start: {
-    layers: [...CORE, 'engines/database', 'actors', 'observe'],
+    layers: [...UP_TO_ACTORS, 'engines/database', 'actors', 'observe'],
     files: [
+      'node/*.ts',
+      'cluster/*.ts',
+      'store/*.ts',
+      'erlang/{epmd/options,peers/node-core,peers/node-options,process/call-trace}.ts',
+      'pubsub/pubsubs.ts',
+      'store/{engine/bookkeeping,services/service-client}.ts',
+      'actors/**',
       'engines/embedded/*.ts',
       'engines/embedded/disk/*',
       'engines/embedded/founding/founding.ts',
@@ -87,12 +140,35 @@ const LAYERS = {
     files: [...PUBLIC_ENTRIES, 'node/internals.ts', 'store/services/{reply-wrappers,service-client}.ts'],
     packages: ['bullmq'],
   },
-  testing: { layers: [...CORE, 'actors', 'observe', 'start'], files: ['index.ts'] },
-  config: { layers: ['base', TERM, 'cluster', 'start'], files: ['erlang/link/tls-options.ts'] },
-  cli: {
-    layers: [...CORE, 'observe', 'testing', 'config', 'elixir/serve', 'elixir/client', 'elixir/codegen', 'start'],
+  testing: {
+    layers: [...UP_TO_ACTORS, 'actors', 'observe', 'start'],
     files: [
       'index.ts',
+      'calls/context/current-call.ts',
+      'cluster/answer.ts',
+      'erlang/link/{carrier,errors,memory}.ts',
+      'erlang/peers/{epmd-directory,network}.ts',
+    ],
+  },
+  config: { layers: ['base', TERM, 'cluster', 'start'], files: ['erlang/link/tls-options.ts'] },
+  cli: {
+    layers: [
+      ...UP_TO_ACTORS,
+      'observe',
+      'testing',
+      'config',
+      'elixir/serve',
+      'elixir/client',
+      'elixir/codegen',
+      'start',
+    ],
+    files: [
+      'index.ts',
+      'erlang/{epmd,peers}/*.ts',
+      'erlang/link/{errors,plaintext}.ts',
+      'cluster/{diagnose,strategies/epmd,strategies/postgres-database}.ts',
+      'pubsub/embedded/embedded-engine.ts',
+      'store/{backup/*,engine/folder-name,store-impl}.ts',
       'engines/embedded/embedded-engine.ts',
       'engines/embedded/founding/{messages,recovery}.ts',
       'engines/embedded/disk/*',
@@ -114,6 +190,33 @@ const SUBFOLDERS = {
 
 const list = (names) => (names.length === 0 ? 'none' : names.join(', '))
 const layersInside = (name) => Object.keys(LAYERS).filter((other) => other.startsWith(`${name}/`))
+
+const contains = (folder, path) => path.startsWith(`${folder}/`)
+const layerOf = (path) =>
+  Object.keys(LAYERS).find((name) => contains(name, path) && !layersInside(name).some((inner) => contains(inner, path)))
+
+function groupOf(path) {
+  const group = Object.values(GROUPS).find(({ folders }) => folders.includes(path.split('/')[0]))
+  if (group === undefined) throw new Error(`src/${path} belongs to no group: add it to GROUPS`)
+  return group
+}
+
+/** The files of `layer` that the layer `importer` may see. */
+function visibleFiles(importer, layer) {
+  const group = groupOf(layer)
+  if (group !== groupOf(importer)) return group.offers.filter((path) => layerOf(path) === layer)
+  return [`${layer}/${layersInside(layer).length > 0 ? '*.ts' : '**'}`]
+}
+
+function checkGroups() {
+  const rank = (path) => Object.values(GROUPS).indexOf(groupOf(path))
+  for (const folder of readdirSync(new URL('../src', import.meta.url))) if (!folder.includes('.')) groupOf(folder)
+
+  for (const [name, { layers, files = [] }] of Object.entries(LAYERS)) {
+    const later = [...layers, ...files].find((path) => !PUBLIC_ENTRIES.includes(path) && rank(path) > rank(name))
+    if (later !== undefined) throw new Error(`${name} must not import ${later}, which is in a later group`)
+  }
+}
 
 function override(includes, ...patterns) {
   return {
@@ -141,11 +244,9 @@ function specifier(folder, path) {
  */
 function layerOverrides(name, root = name, ...restrictions) {
   const { layers, files = [], packages = [] } = LAYERS[name]
-  const message = `Layers that ${name} may import: ${list([...layers, ...files])}. See scripts/layers.mjs.`
+  const message = `Layers that ${name} may import: ${list([...layers, ...files])}. Of another group's layers, it sees only what the group offers. See scripts/layers.mjs.`
   const denied = [posix.dirname(name), ...layersInside(name)].map((path) => `${path}/**`)
-  const allowed = layers
-    .filter((layer) => layer !== name)
-    .map((layer) => `${layer}/${layersInside(layer).length > 0 ? '*.ts' : '**'}`)
+  const allowed = layers.filter((layer) => layer !== name).flatMap((layer) => visibleFiles(name, layer))
 
   return [root, `${root}/*`].map((folder) => {
     const group = [
@@ -172,6 +273,8 @@ function subfolderOverrides([parent, order]) {
     })),
   )
 }
+
+checkGroups()
 
 const overrides = [
   ...Object.keys(LAYERS).flatMap((name) => layerOverrides(name)),
