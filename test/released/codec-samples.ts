@@ -16,13 +16,13 @@ export type Codec = typeof import('../../src/erlang/term/encoder.ts') &
   typeof import('../../src/erlang/link/atom-cache.ts') &
   typeof import('../../src/erlang/link/message-writer.ts')
 
-/** The `copiedFields` of each version. */
+/** The `origins` of each version, which 1.1.0 calls `copiedFields`. */
 const fieldOrigins: WeakMap<object, unknown>[] = []
 
 export async function loadCodec(root: string): Promise<Codec> {
   const path = ['labeled-maps', 'ecto-records'].map((name) => `${root}/src/erlang/term/${name}.ts`).find(existsSync)
-  const { copiedFields, noteRecord } = await import(path as string)
-  fieldOrigins.push(copiedFields)
+  const { copiedFields, noteRecord, origins } = await import(path as string)
+  fieldOrigins.push(origins ?? copiedFields)
   // An encoder looks for labels only after its own version has seen one.
   noteRecord?.(METAS[0])
   const names = [

@@ -1,7 +1,7 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
-import { noteLabel, ORIGIN, origins, labelOf } from '../../erlang/term/labeled-maps.ts'
+import { labelOf, noteLabel, ORIGIN, origins } from '../../erlang/term/labeled-maps.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { type RecordMeta, readMeta } from './record-meta.ts'

@@ -22,7 +22,7 @@
 import { types } from 'node:util'
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { origins, carriedOutline } from '../../erlang/term/labeled-maps.ts'
+import { carriedOutline, origins } from '../../erlang/term/labeled-maps.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { entries, Float, isList, isMapLike, isTuple, type Term, Tuple, tuple } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'

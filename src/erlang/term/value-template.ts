@@ -2,8 +2,8 @@
 // decoding again, because the strings are shared, and the template knows where the nested objects are.
 // `bench/store/copies.mjs` measures it.
 import { isAtom } from './atom.ts'
-import { copyLabel, noteFields, origins, labelOf } from './labeled-maps.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
+import { copyLabel, labelOf, noteFields, origins } from './labeled-maps.ts'
 import { isIterable } from './lost-data.ts'
 import { type Term, Tuple } from './term.ts'
 
@@ -197,7 +197,7 @@ function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectT
   let nested: string[] | undefined
   for (const key of keys) {
     // A record's template gives its fields their origins.
-    const template = (isRecord ? dataTemplate : toTemplate)(fields[key], depth + 1, other)
+    const template = (isLabeled ? dataTemplate : toTemplate)(fields[key], depth + 1, other)
     if (template === NO_TEMPLATE) return template
     if (!(template instanceof ObjectTemplate)) continue
     fields[key] = template
