@@ -500,9 +500,6 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     }
   }
 
-  /** Resolves when all messages that were waiting for discovery have been sent. */
-  protected async flush(): Promise<void> {}
-
   /** Called during a graceful shutdown, so that subclasses can stop discovery. */
   protected withdraw(): void {}
 
@@ -527,8 +524,6 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     const { host: internals, mesh, pg } = this.#services
     const { shutdown } = internals
     for (const server of servers) drainAtLeave(server, shutdown, this.clock)
-    const onCutShort = (): boolean => shutdown.cutShort('broadcasts may not have been sent')
-    shutdown.during('grace', () => this.flush(), { onCutShort })
     // This participant is added last, so the peers' confirmation also covers what the others send in that phase.
     shutdown.during('withdraw', async () => {
       this.withdraw()

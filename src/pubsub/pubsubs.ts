@@ -1,6 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { string } from '../base/options.ts'
+import { yieldToEventLoop } from '../base/timers.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { mesh } from './embedded/embedded-engine.ts'
@@ -22,7 +23,11 @@ export class PubSubs {
     this.#host = host
     // Close before the node closes its connections, so that pending broadcasts are still sent.
     internalsOf(host).closeFirst(() => this.close())
-    internalsOf(host).shutdown.add(leavingPubSubs(internalsOf(host), this.#open))
+
+    const { shutdown } = internalsOf(host)
+    shutdown.add(leavingPubSubs(internalsOf(host), this.#open))
+    const onCutShort = (): boolean => this.#open.size > 0 && shutdown.cutShort('broadcasts may not have been sent')
+    shutdown.during('grace', () => this.#flush(), { onCutShort })
   }
 
   /**
@@ -48,7 +53,9 @@ export class PubSubs {
   }
 
   /** Resolves when all broadcasts have been sent. */
-  async flush(): Promise<void> {
+  async #flush(): Promise<void> {
+    // Adapters batch their messages until the end of the current event loop turn.
+    await yieldToEventLoop()
     await Promise.all(Array.from(this.#open.values(), (pubsub) => pubsub.flush()))
   }
 

@@ -9,7 +9,6 @@ import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { rejectArgument, rejectUnknownOptions } from '../base/options.ts'
 import { programName } from '../base/os-process.ts'
-import { yieldToEventLoop } from '../base/timers.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import { defaultNodeName, type NamedCluster, namedCluster } from '../cluster/named-cluster.ts'
 import { checkoutFeatures, reportOtherCheckout } from '../cluster/other-checkouts.ts'
@@ -236,12 +235,6 @@ export class TsunagiNodeImpl extends LocalNodeImpl implements TsunagiNode {
 
   actors(): ActorsReport {
     return this.#actors.report()
-  }
-
-  protected override async flush(): Promise<void> {
-    // Adapters batch their messages until the end of the current event loop turn.
-    await yieldToEventLoop()
-    await this.#pubsubs.flush()
   }
 
   protected override withdraw(): void {

@@ -2,7 +2,9 @@ import { expect, it, vi } from 'vitest'
 import type { NodeInternals } from '../../src/node/node-internals.ts'
 import { leavingPubSubs } from '../../src/pubsub/leaving.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
+import { startCluster } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { LogBook } from '../erlang/process/network.ts'
 
 it.each([
   { waitMs: 0, deliveries: 0, drainMs: 300, hasCalls: true },
@@ -34,3 +36,15 @@ it.each([
     for (const step of [pubsub.announceLeaving, pubsub.withdraw]) expect(step).toHaveBeenCalledOnce()
   },
 )
+
+it.each([
+  { hasPubSub: true, warnings: ['leave() cut work short: broadcasts may not have been sent'] },
+  { hasPubSub: false, warnings: [] },
+])('leave() without time blames broadcasts only if there is a pub/sub: $hasPubSub', async ({ hasPubSub, warnings }) => {
+  const logger = new LogBook()
+  await using cluster = await startCluster(1, { logger })
+  const [node] = cluster.nodes
+  if (hasPubSub) node.pubsub('app').broadcast('topic', 1)
+  await node.leave({ deadline: 0 })
+  expect(logger.messages('warn')).toEqual(warnings)
+})
