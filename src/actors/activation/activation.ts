@@ -1,5 +1,11 @@
-// An activation is one instance of an actor on one host. This file owns its lifecycle: the phase, the reason for a stop,
-// and the release of the claim. `turn-runner.ts` owns the mailbox, and runs the actor's code.
+// An activation is one instance of an actor on one host. It owns the lifecycle: the phase, the reason for a stop, and the
+// release of the claim. Each of its parts owns the rest of its state:
+//
+//   mailbox      the turns that wait, and the limits on them
+//   runner       the running turn
+//   state        the instance's `state`, and what a rollback returns to
+//   record       what is stored, and who waits for a commit
+//   context      what the instance's code has set or started: its alarm, storage, tasks, sockets and background work
 //
 // The phase only moves down this list, and can skip entries:
 //
@@ -16,44 +22,79 @@
 //
 // In the last two phases, the host has forgotten the activation, and the mailbox is empty. The application's code may
 // still be running, but nothing that it does is stored.
+
 import { describeError } from '../../calls/protocol/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { toFencingToken, type Version } from '../../store/engine/version.ts'
 import { createActor } from '../api/actor.ts'
 import { CLEANUP, Connections } from '../connections/connections.ts'
-import { AGAIN } from '../protocol/wire.ts'
+import { CONNECT_METHOD } from '../protocol/connection-wire.ts'
+import { AGAIN, WAKE_METHOD } from '../protocol/wire.ts'
 import type { ActorRecord } from '../records/record.ts'
 import { REPLY_TTL_MS } from '../records/reply-cache.ts'
 import type { Activity } from '../runtime/host-phase.ts'
-import type { HostedActor } from '../runtime/hosted-class.ts'
-import { CallTurn, LocalTurn, MOVE, START, STOP, type Turn } from '../runtime/turn.ts'
-import { dropCanceledCalls, isStopRequest, needsInstance } from './admission.ts'
+import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { CallTurn, LocalTurn, MOVE, START, STOP, Turn } from '../runtime/turn.ts'
+import type { TaskHost } from '../tasks/hosted-tasks.ts'
 import { dropReplies, mustRun } from './call-replies.ts'
+import { HostedContext } from './hosted-context.ts'
+import { Mailbox } from './mailbox.ts'
 import { ActorState } from './state.ts'
-import { type TurnHost, TurnRunner } from './turn-runner.ts'
+import { type RunnerOwner, TurnRunner } from './turn-runner.ts'
 
 /** The host of an {@link Activation}. */
-export interface ActivationHost extends TurnHost {
+export interface ActivationHost extends TaskHost {
+  turnEnded(activation: LiveActor, turn: Turn, now: number): void
   remove(activation: Activation, hasStarted: boolean): void
 }
 
 /** One instance of an actor, from its first call until it stops. */
-export class Activation extends TurnRunner<ActivationHost> {
+export class Activation implements RunnerOwner {
+  readonly host: ActivationHost
+  readonly type: HostedClass
+  readonly address: string
+  readonly mailbox: Mailbox = new Mailbox(this)
+  readonly runner: TurnRunner = new TurnRunner(this)
+  readonly context: HostedContext = new HostedContext(this)
+  /** Set before any turn runs. */
+  record!: ActorRecord
+  fence = 0
+  /** The application's object. Undefined until `onStart` runs. */
+  instance: HostedActor | undefined
+  /** Undefined before the start, and once the instance must not change the state any more. */
+  state: ActorState | undefined
+  isDeleted = false
   #phase: 'claiming' | 'dormant' | 'running' | 'stopping' | 'released' | 'aborted' = 'claiming'
   /**
    * Why the actor should stay stopped, rather than be restarted by its sockets: it was idle, or a call has stopped or
    * deleted it. That call is answered once the claim is released.
    */
-  #stopCause: 'idle' | CallTurn | undefined
+  #stopCause: 'idle' | Turn | undefined
+  /** When a turn last ended, or a connection or a stream last kept the actor alive. */
+  #usedAt = 0
   /** When the expiry of a record without data was last extended. */
   #refreshedAt = 0
   /** Whether the snapshots and replies own their memory. Any turn can replace them with pooled ones. */
   #isDetached = false
 
+  constructor(host: ActivationHost, type: HostedClass, address: string) {
+    this.host = host
+    this.type = type
+    this.address = address
+  }
+
+  // What the actor is doing
+
+  get runningTasks(): number {
+    return this.context.usedTasks?.runningCount ?? 0
+  }
+
   get isStopped(): boolean {
     return this.#phase === 'released' || this.#phase === 'aborted'
   }
 
+  /** Whether the actor takes no more turns, but has yet to release its claim. */
   get isStopping(): boolean {
     return this.#phase === 'stopping'
   }
@@ -69,38 +110,37 @@ export class Activation extends TurnRunner<ActivationHost> {
 
   /** Whether `onStart` has succeeded. */
   get hasStarted(): boolean {
-    return this.isRunning && this.actor !== undefined && this.running?.name !== START
+    return this.isRunning && this.instance !== undefined && this.runner.running?.name !== START
   }
 
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
-    if (this.usedTasks?.needsRelease || (this.isRunning && this.record.alarmCrashes !== undefined)) return false
-    const needsCleanup = this.type.hasStopHook || this.lifetime !== undefined || this.connections?.isEmpty === false
-    const mayBeEmpty = this.usedStorage?.hasDeleted === true && this.record.state === undefined
-    return this.isRunning && this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
+    const { connections, lifetime, usedStorage, usedTasks } = this.context
+    if (!this.isRunning || usedTasks?.needsRelease || this.record.alarmCrashes !== undefined) return false
+    const needsCleanup = this.type.hasStopHook || lifetime !== undefined || connections?.isEmpty === false
+    const mayBeEmpty = usedStorage?.hasDeleted === true && this.record.state === undefined
+    return this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
   }
 
   get runsBackgroundTask(): boolean {
-    return this.isRunning && this.usedTasks?.isRunningInBackground === true
+    return this.isRunning && this.context.usedTasks?.isRunningInBackground === true
   }
 
   get hasBackgroundWork(): boolean {
-    return (this.lifetime?.backgroundWork.size ?? 0) > 0
+    return (this.context.lifetime?.backgroundWork.size ?? 0) > 0
   }
 
   /** What the actor is busy with. Idle stops and the host's shutdown both decide from this value. */
   get activity(): Activity {
-    if (this.hasBackgroundWork) {
-      for (const { requestedIn } of this.ensureLifetime().backgroundWork)
-        if (requestedIn === 'serving') return 'working'
-      return 'finishing'
-    }
-    return this.running !== undefined || this.mailbox.length > 0 || this.usedTasks?.isBusy ? 'turns' : 'idle'
+    const { lifetime, usedTasks } = this.context
+    for (const { requestedIn } of lifetime?.backgroundWork ?? []) if (requestedIn === 'serving') return 'working'
+    if (this.hasBackgroundWork) return 'finishing'
+    return this.runner.running !== undefined || this.mailbox.turns.length > 0 || usedTasks?.isBusy ? 'turns' : 'idle'
   }
 
   /** Whether the actor is idle, and has no open stream either. */
   get #isUnused(): boolean {
-    return this.lifetime?.keepsAlive !== true && this.activity === 'idle'
+    return this.context.lifetime?.keepsAlive !== true && this.activity === 'idle'
   }
 
   // Starting and stopping
@@ -108,8 +148,8 @@ export class Activation extends TurnRunner<ActivationHost> {
   /** Reads the connections of a `ConnectedActor`, between its claim and its start. */
   loadConnections(record: ActorRecord): Promise<void> {
     this.record = record
-    this.connections = new Connections(this, this.host, record)
-    return this.connections.load()
+    this.context.connections = new Connections(this, this.context.storage)
+    return this.context.connections.load()
   }
 
   /** Starts the actor. Its host has just committed the claim in `record`. */
@@ -117,46 +157,49 @@ export class Activation extends TurnRunner<ActivationHost> {
     this.record = record
     this.#phase = record.expires ? 'dormant' : 'running'
     this.#refreshedAt = this.host.environment.clock.now()
-    this.usedAt = this.#refreshedAt
+    this.#usedAt = this.#refreshedAt
     this.fence = toFencingToken(record.version as Version)
-    this.alarm = record.alarm
-    if (isStopRequest(this.mailbox[0])) return this.stopWithoutHook()
+    this.context.alarm = record.alarm
+    if (this.mailbox.turns[0]?.isStopRequest) return this.stopWithoutHook()
 
-    if (this.#phase === 'dormant') this.runQueued()
-    else this.runNext([this.#createStartTurn()])
+    if (this.#phase === 'dormant') this.runner.runQueued()
+    else this.runner.runNext([this.createStartTurn()])
   }
 
-  #createStartTurn(): LocalTurn {
+  /** Whether a call must start a dormant actor, which has no data, and therefore no alarm and no connections. */
+  needsInstance({ call, isStopRequest, name }: CallTurn): boolean {
+    if (this.#phase !== 'dormant' || isStopRequest) return false
+    if (name === WAKE_METHOD) return call.args[0] === true && !this.record.wasDeleted
+    return name === CONNECT_METHOD || !this.type.isConnectionEvent(name)
+  }
+
+  /** Returns the turn that constructs the instance, which must run next. */
+  createStartTurn(): LocalTurn {
     this.#phase = 'running'
-    const turn = new LocalTurn(START, this.address, () => this.#construct().onStart())
-    turn.result.catch(() => {})
-    return turn
-  }
-
-  #construct(): HostedActor {
-    const actor = createActor(this.type.Class, this) as unknown as HostedActor
-    this.state = new ActorState(this.host, this, actor, this.record.state)
-    this.actor = actor
-    return actor
+    return new LocalTurn(START, this.address, () => {
+      const instance = createActor(this.type.Class, this.context) as unknown as HostedActor
+      this.state = new ActorState(this, instance)
+      this.instance = instance
+      return instance.onStart()
+    })
   }
 
   /** Stops gracefully: the running turn finishes, `onStop` runs, and the claim is released. Queued calls move on. */
   stop(): void {
     if (this.#phase === 'claiming') return this.abort()
     // A turn that runs during the stop can still delete the actor, and the turns queued behind it would recreate it.
-    if (this.#phase === 'stopping' && this.isDeleted) this.refuseQueued(({ name }) => name !== STOP)
+    if (this.#phase === 'stopping' && this.isDeleted) this.mailbox.refuse(({ name }) => name !== STOP)
     if (!this.isRunning) return
     this.#phase = 'stopping'
 
     const turn = new LocalTurn(STOP, this.address, () => {
-      this.lifetime?.stop()
-      return this.actor?.onStop()
+      this.context.lifetime?.stop()
+      return this.instance?.onStop()
     })
-    turn.result.catch(() => {})
 
-    this.park(turn)
-    this.refuseQueued((each) => each !== turn && (this.isDeleted || !(each instanceof LocalTurn)))
-    this.runQueued()
+    this.mailbox.push(turn)
+    this.mailbox.refuse((each) => each !== turn && (this.isDeleted || !(each instanceof LocalTurn)))
+    this.runner.runQueued()
   }
 
   /**
@@ -168,14 +211,14 @@ export class Activation extends TurnRunner<ActivationHost> {
       this.stop()
       return true
     })
-    this.enqueue(turn)
+    this.runner.enqueue(turn)
     return turn.result.then(Boolean, () => false)
   }
 
   /** Stops for a move that is optional, and therefore must not interrupt anything, not even a stream. */
   stopUnlessInUse(): Promise<boolean> {
     return this.stopAfterQueued(
-      () => !this.lifetime?.keepsAlive && !this.mailbox.some((each) => each instanceof LocalTurn),
+      () => !this.context.lifetime?.keepsAlive && !this.mailbox.turns.some((each) => each instanceof LocalTurn),
     )
   }
 
@@ -191,24 +234,24 @@ export class Activation extends TurnRunner<ActivationHost> {
     this.host.remove(this, !wasClaiming)
 
     if (!wasClaiming) this.record.close()
-    this.connections?.stopped(staysStopped)
-    this.usedTasks?.close()
-    this.abandonRunning()
-    if (this.#stopCause instanceof CallTurn) this.#stopCause.abandoned(undefined)
-    this.lifetime?.end()
-    for (const turn of this.removeQueued(() => true)) turn.refuse(reason)
+    this.context.connections?.stopped(staysStopped)
+    this.context.usedTasks?.close()
+    this.runner.abandon()
+    if (this.#stopCause instanceof Turn) this.#stopCause.abandoned(undefined)
+    this.context.lifetime?.end()
+    for (const turn of this.mailbox.remove(() => true)) turn.refuse(reason)
   }
 
   /** Called periodically. `now` is on the monotonic clock. */
   sweep(now: number, wallTime: number): void {
-    this.checkStuck(now, this.#stopCause instanceof CallTurn)
+    this.runner.checkStuck(now, this.#stopCause instanceof Turn)
     if (!this.isRunning) return
     this.record.replies.expire(wallTime)
 
-    if (this.mailbox.length > 0) dropCanceledCalls(this)
+    this.mailbox.dropCanceledCalls()
     // Looking for due tasks delays an idle stop, but only running one counts as use.
-    if (this.connections?.sweep(now) || this.lifetime?.keepsAlive) this.usedAt = now
-    else if (now - this.usedAt >= this.type.idleTimeout && this.#isUnused && !this.usedTasks?.hasSuspects) {
+    if (this.context.connections?.sweep(now) || this.context.lifetime?.keepsAlive) this.#usedAt = now
+    else if (now - this.#usedAt >= this.type.idleTimeout && this.#isUnused && !this.context.usedTasks?.hasSuspects) {
       this.#stopCause = 'idle'
       return this.stop()
     }
@@ -217,7 +260,7 @@ export class Activation extends TurnRunner<ActivationHost> {
       this.#refreshedAt = now
       this.record.save()
     }
-    this.usedTasks?.sweep()
+    this.context.usedTasks?.sweep()
     if (!this.#isDetached) this.#detach()
   }
 
@@ -227,19 +270,19 @@ export class Activation extends TurnRunner<ActivationHost> {
     this.record.state?.detach()
     this.record.replies.detach()
     this.state?.detach()
-    this.connections?.detach()
+    this.context.connections?.detach()
   }
 
   /** Stops an instance that must not run any more code. A queued request to stop or delete it still takes effect. */
-  protected stopWithoutHook(reject = (turn: Turn): void => turn.refuse(AGAIN)): void {
+  stopWithoutHook(reject = (turn: Turn): void => turn.refuse(AGAIN)): void {
     this.#phase = 'stopping'
     this.state = undefined
-    this.lifetime?.stop()
+    this.context.lifetime?.stop()
 
-    const queued = this.removeQueued(() => true)
-    const request = queued.find(isStopRequest)
+    const queued = this.mailbox.remove(() => true)
+    const request = queued.find(({ isStopRequest }) => isStopRequest)
     for (const turn of queued) {
-      if (turn === request || turn.name === CLEANUP) this.take(turn)
+      if (turn === request || turn.name === CLEANUP) this.runner.start(turn)
       else reject(turn)
     }
     void this.#release()
@@ -248,14 +291,14 @@ export class Activation extends TurnRunner<ActivationHost> {
   /** Gives up the claim. Gateways confirm their frames first, so that the next instance's frames cannot overtake them. */
   async #release(): Promise<void> {
     const staysStopped = this.isDeleted || this.#stopCause !== undefined
-    if (this.connections?.isEmpty === false) await this.connections.flush()
-    if (this.record.state === undefined && this.record.storageId !== undefined) await this.storage.dropIfEmpty()
+    if (this.context.connections?.isEmpty === false) await this.context.connections.flush()
+    if (this.record.state === undefined && this.record.storageId !== undefined) await this.context.storage.dropIfEmpty()
     if (this.isStopped) return
 
     // After an uncaught exception, keep the claim, which tells the next host about the crash (`tasks/crash-guard.ts`).
-    if (!(this.host.departure.isCrash && this.usedTasks?.needsRelease)) this.record.owner = null
+    if (!(this.host.departure.isCrash && this.context.usedTasks?.needsRelease)) this.record.owner = null
     this.record.save()
-    if (this.#stopCause instanceof CallTurn) this.record.afterCommit(this.#stopCause)
+    if (this.#stopCause instanceof Turn) this.record.afterCommit(this.#stopCause)
     this.#stopCause = undefined
     const committed = (): void => this.#end('released', AGAIN, staysStopped)
     this.record.afterCommit({ committed, abandoned: () => {} })
@@ -268,32 +311,33 @@ export class Activation extends TurnRunner<ActivationHost> {
 
   // How turns affect the phase
 
-  protected startTurnFor(turn: Turn): Turn | undefined {
-    const mustStart = this.#phase === 'dormant' && needsInstance(this, turn, this.record.wasDeleted)
-    return mustStart ? this.#createStartTurn() : undefined
+  /** Called with a stop request that has run, before {@link Activation.turnEnded}. */
+  answerAfterRelease(request: Turn): void {
+    this.#stopCause = request
   }
 
-  protected turnEnded(turn: Turn, isChange: boolean, stopCause: CallTurn | 'stale-fields' | undefined): void {
+  /** Called when a turn's changes have been kept or undone, and its outcome is waiting for the commit. */
+  turnEnded(turn: Turn, now: number, isChange: boolean, mustRestart: boolean): void {
+    this.#usedAt = now
     this.#isDetached = false
-    if (stopCause instanceof CallTurn) this.#stopCause = stopCause
-    if (turn instanceof LocalTurn && turn.name === START) this.#started(turn)
-    if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()
-    if (isChange) this.lifetime?.changes.call()
-    if (this.isDeleted || stopCause !== undefined) this.stop()
+    if (turn.name === START) this.#started(turn)
+    if (turn.name === STOP) void this.#release()
+    if (isChange) this.context.lifetime?.changes.call()
+    if (this.isDeleted || mustRestart || this.#stopCause === turn) this.stop()
   }
 
-  protected queueRan(): void {
+  /** Called when every queued turn that can start now has started. */
+  stopIfDormant(): void {
     if (this.#phase === 'dormant' && this.#isUnused) this.stop()
   }
 
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */
   #started({ isError, outcome }: Turn): void {
-    this.host.environment.started(this.address, isError ? { error: outcome } : undefined)
-    if (!isError) return this.usedTasks?.started()
+    if (!isError) return this.context.usedTasks?.started()
 
     const description = describeError(outcome, this.type.errors, this.host.environment.types)
     this.stopWithoutHook((turn) => {
-      if (!(turn instanceof CallTurn) || isStopRequest(turn)) turn.refuse(AGAIN)
+      if (!(turn instanceof CallTurn) || turn.isStopRequest) turn.refuse(AGAIN)
       else if (typeof this.record.replies.check(turn.header) === 'string') turn.call.failAs(description)
       else mustRun(this, turn)
     })

@@ -2,30 +2,18 @@
 import { describeError } from '../../calls/protocol/errors.ts'
 import { isAsyncIterable } from '../../calls/streams/streams.ts'
 import type { Term } from '../../erlang/term/index.ts'
-import { CONNECTION_METHODS } from '../protocol/connection-wire.ts'
 import { AGAIN, REPEATED } from '../protocol/wire.ts'
-import type { ActorRecord } from '../records/record.ts'
-import type { ActorLifetime } from '../runtime/lifetime.ts'
-import type { ReportingHost } from '../runtime/problems.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
 import { type CallTurn, stoppedError } from '../runtime/turn.ts'
-import { isGivenUp, type MailboxOwner } from './admission.ts'
-
-/** The parts of an `Activation` that its replies use. */
-interface Instance extends MailboxOwner {
-  readonly host: ReportingHost
-  readonly record: ActorRecord
-  readonly isRunning: boolean
-  ensureLifetime(): ActorLifetime
-}
+import { isGivenUp } from './mailbox.ts'
 
 /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
-export function mustRun(activation: Instance, turn: CallTurn): boolean {
-  const { host, record } = activation
+export function mustRun({ host, record, type }: LiveActor, turn: CallTurn): boolean {
   const verdict = turn.call.isAbandoned(turn.startedAt) ? 'out-of-order' : record.replies.check(turn.header)
   if (verdict === 'run') return true
 
   if (verdict === 'out-of-order') {
-    if (isGivenUp(activation, turn)) record.replies.skip(turn.header, host.environment.wallClock())
+    if (isGivenUp(type, turn)) record.replies.skip(turn.header, host.environment.wallClock())
     turn.refuse(AGAIN)
   } else {
     turn.finish(verdict[1], verdict[2])
@@ -37,26 +25,21 @@ export function mustRun(activation: Instance, turn: CallTurn): boolean {
 }
 
 /** Turns the outcome of a finished call into its reply, and saves it. Returns false if the call must get no reply. */
-export function saveReply(activation: Instance, turn: CallTurn, isChange: boolean): boolean {
+export function saveReply(activation: LiveActor, turn: CallTurn, isChange: boolean): boolean {
   // The error may only result from the cancellation, so it must not become the reply to another attempt.
   if (turn.isError && turn.call.isCanceled) return false
 
   const { address, host, record, type } = activation
   const now = host.environment.wallClock()
-  const { exceptions, types } = host.environment
-  if (turn.isError) {
-    // Alarms and connection hooks log their own errors.
-    const isLogged = turn.label === 'onAlarm' || CONNECTION_METHODS.has(turn.label)
-    if (!isLogged) exceptions?.report(`${type.name}.${turn.label}`, turn.outcome)
-    turn.outcome = describeError(turn.outcome, type.errors, types)
-  }
+  const { types } = host.environment
+  if (turn.isError) turn.outcome = describeError(turn.outcome, type.errors, types)
 
   // A delayed earlier attempt must not run later, even if this attempt has changed nothing.
   const isStored = isChange || (turn.header.flags & REPEATED) !== 0
   if (isStored) record.save()
 
   if (isAsyncIterable(turn.outcome)) {
-    turn.outcome = activation.ensureLifetime().guardStream(turn.outcome, record, types)
+    turn.outcome = activation.context.ensureLifetime().guardStream(turn.outcome, record, types)
     // A stream cannot be repeated.
     record.replies.add(turn.header, true, describeError(stoppedError(address)), isStored, now)
   } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
@@ -65,12 +48,12 @@ export function saveReply(activation: Instance, turn: CallTurn, isChange: boolea
   return true
 }
 
-function awaitReceipt({ address, host, record }: Instance, node: string, caller: number): void {
+function awaitReceipt({ address, host, record }: LiveActor, node: string, caller: number): void {
   record.awaitReceipt(caller, () => host.environment.requestReceipt(node, address, caller))
 }
 
 /** See `ReplyCache.acknowledge`. */
-export function dropReplies({ isRunning, record }: Instance, caller: number, oldest: number): void {
+export function dropReplies({ isRunning, record }: LiveActor, caller: number, oldest: number): void {
   const wasLarge = record.replies.storesLargeReply(caller)
   record.replies.acknowledge(caller, oldest)
   // Otherwise the next instance would load the reply, and have no node to ask for a receipt.

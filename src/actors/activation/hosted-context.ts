@@ -4,60 +4,42 @@ import type { ActorContext, ActorNode } from '../api/actor.ts'
 import { currentRun } from '../api/background-run.ts'
 import type { Connections } from '../connections/connections.ts'
 import { splitAddress } from '../protocol/wire.ts'
-import type { ActorRecord } from '../records/record.ts'
 import { BackgroundWork } from '../runtime/background.ts'
-import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import { ActorLifetime } from '../runtime/lifetime.ts'
-import { currentTurn, EXCLUSIVE, isFromFailedTurn, LocalTurn, STOP, type Turn } from '../runtime/turn.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { MISTAKES } from '../runtime/mistakes.ts'
+import { EXCLUSIVE, isFromFailedTurn, LocalTurn, STOP } from '../runtime/turn.ts'
 import { HostedStorage } from '../storage/storage.ts'
 import { HostedTasks, type TaskHost } from '../tasks/hosted-tasks.ts'
-import type { ActorState } from './state.ts'
 
 /**
- * The side of an `Activation` that the application's code calls, through the members of `Actor`. It is a base class
- * because a separate object would cost memory for each live actor.
+ * What the application's code calls, through the members of `Actor`, and what those calls create. Each change joins the
+ * running turn, or queues a turn of its own.
  */
-export abstract class HostedContext<Host extends TaskHost> implements ActorContext {
-  readonly host: Host
-  readonly type: HostedClass
-  readonly address: string
-  fence = 0
+export class HostedContext implements ActorContext {
+  /** See `alarm.ts`. */
   alarm: number | null = null
-  isDeleted = false
   connections: Connections | undefined
-  /** Set before any turn runs. */
-  record!: ActorRecord
-  /** Undefined before the start, and once the instance must not change the state any more. */
-  state: ActorState | undefined
-  protected actor: HostedActor | undefined
-  /** When a turn last ended, or a connection or a stream last kept the actor alive. */
-  protected usedAt = 0
   // These are created on first use, because most actors need none of them.
-  protected usedStorage: HostedStorage | undefined
-  protected usedTasks: HostedTasks | undefined
-  protected lifetime: ActorLifetime | undefined
+  usedStorage: HostedStorage | undefined
+  usedTasks: HostedTasks | undefined
+  lifetime: ActorLifetime | undefined
+  readonly #activation: LiveActor & { readonly host: TaskHost }
 
-  constructor(host: Host, type: HostedClass, address: string) {
-    this.host = host
-    this.type = type
-    this.address = address
+  constructor(activation: LiveActor & { readonly host: TaskHost }) {
+    this.#activation = activation
   }
 
-  abstract readonly running: Turn | undefined
-  abstract get mailbox(): readonly Turn[]
-  abstract get isRunning(): boolean
-  abstract get isStopped(): boolean
-  abstract enqueue(turn: Turn): void
-  abstract runNext(turns: readonly Turn[]): void
-  abstract removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[]
-  abstract abort(): void
-
   get id(): string {
-    return splitAddress(this.address)[1]
+    return splitAddress(this.#activation.address)[1]
   }
 
   get node(): ActorNode {
-    return this.host.environment.node
+    return this.#activation.host.environment.node
+  }
+
+  get fence(): number {
+    return this.#activation.fence
   }
 
   get signal(): AbortSignal {
@@ -65,89 +47,83 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   }
 
   get storage(): HostedStorage {
-    this.usedStorage ??= new HostedStorage(this, this.record, this.host.environment)
+    this.usedStorage ??= new HostedStorage(this.#activation)
     return this.usedStorage
   }
 
   get tasks(): HostedTasks {
-    this.usedTasks ??= new HostedTasks(this, this.host, this.record)
+    this.usedTasks ??= new HostedTasks(this.#activation, this.#activation.host, this.storage)
     return this.usedTasks
   }
 
-  get runningTasks(): number {
-    return this.usedTasks?.runningCount ?? 0
+  get fakeTime(): FakeTime | undefined {
+    return this.#activation.host.environment.clock.fake
   }
 
-  get fakeTime(): FakeTime | undefined {
-    return this.host.environment.clock.fake
+  ensureLifetime(): ActorLifetime {
+    const { address, isStopped, runner } = this.#activation
+    this.lifetime ??= new ActorLifetime(address, () => this.usedTasks?.becameMovable())
+    if (isStopped || runner.running?.name === STOP) this.lifetime.stop()
+    return this.lifetime
   }
 
   setAlarm(time: number | null): void {
-    this.turn?.rejectIfReadOnly('change the alarm')
-    if (this.turn !== undefined) this.alarm = time
-    else if (isFromFailedTurn(this.address)) this.#refuseLateCall('setAlarm')
-    else void this.runExclusive(() => this.setAlarm(time))
+    const turn = this.#activation.runner.current
+    turn?.rejectIfReadOnly('change the alarm')
+    if (turn !== undefined) this.alarm = time
+    else if (!this.#isTooLate('setAlarm')) void this.runExclusive(() => this.setAlarm(time))
   }
 
   deleteSelf(): void {
-    this.turn?.rejectIfReadOnly('delete the actor')
-    if (this.turn === undefined) {
-      if (isFromFailedTurn(this.address)) return this.#refuseLateCall('deleteSelf')
+    const { address, host, runner } = this.#activation
+    const turn = runner.current
+    if (turn === undefined) {
+      if (this.#isTooLate('deleteSelf')) return
       const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.#deleteInOwnTurn())]
       if (run !== undefined) run.deletion = deletion
       return
     }
-    if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) {
-      const message = 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first'
-      return this.host.problems.warnOnce(this, 'outdated deletion', message)
-    }
-    this.usedTasks?.checkDeletion(this.turn)
-    this.turn.deletesActor = true
+
+    turn.rejectIfReadOnly('delete the actor')
+    const isOutdated = turn.queuedBy?.mayDeleteActor(this.usedTasks) === false
+    if (isOutdated) return host.problems.warnOnce(address, MISTAKES.outdatedDeletion)
+    this.usedTasks?.checkDeletion(turn)
+    turn.deletesActor = true
   }
 
-  /** The method's caller already has its error, and throwing another one in a timer would crash the process. */
-  #refuseLateCall(name: string): void {
-    const message = `${name}() has no effect in code that a failed method has started`
-    this.host.problems.warnOnce(this, `late ${name}`, `${message}. In a timer or a listener, use runExclusive()`)
+  /** A failed method's caller already has its error, and throwing another one in a timer would crash the process. */
+  #isTooLate(name: string): boolean {
+    const { address, host } = this.#activation
+    if (!isFromFailedTurn(address)) return false
+    host.problems.warnOnce(address, MISTAKES.callAfterFailure(name))
+    return true
   }
 
   /** The caller of `deleteSelf()` may be a generator that is about to end. */
   #deleteInOwnTurn(): Promise<void> | undefined {
     this.deleteSelf()
-    const { deletesActor, result } = this.running as LocalTurn
+    const { deletesActor, result } = this.#activation.runner.running as LocalTurn
     return deletesActor ? this.lifetime?.letStreamsEnd(result) : undefined
   }
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
-    if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
+    const { address, host, isStopped, runner } = this.#activation
+    if (runner.current !== undefined) runner.current.mayAwait = 'runExclusive'
     // Background work that is still winding down is reported separately.
-    if (this.isStopped && this.lifetime?.keepsAlive !== true) this.host.problems.usedAfterStop(this)
-    const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
+    if (isStopped && this.lifetime?.keepsAlive !== true) host.problems.warnOnce(address, MISTAKES.exclusiveAfterStop)
+    const turn = new LocalTurn(EXCLUSIVE, address, work, captureContext())
     turn.queuedBy = currentRun.getStore()
-    // The failure is logged. If a timer ignores the promise, an unhandled rejection would crash each host in turn.
-    turn.result.catch(() => {})
-    this.enqueue(turn)
+    runner.enqueue(turn)
     return turn.result as Promise<Awaited<T>>
   }
 
   runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
-    return new BackgroundWork(this.host, this, this.ensureLifetime(), work, this.turn).controller
+    return new BackgroundWork(this.#activation, work, this.#activation.runner.current).controller
   }
 
   waitForState(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
-    if (this.turn !== undefined) this.turn.mayAwait = 'waitForState'
+    const turn = this.#activation.runner.current
+    if (turn !== undefined) turn.mayAwait = 'waitForState'
     return this.ensureLifetime().waitFor(condition, signal)
-  }
-
-  /** The running turn, if the calling code is a part of it. */
-  get turn(): Turn | undefined {
-    const { running } = this
-    return running?.isUntracked || running === currentTurn() ? running : undefined
-  }
-
-  ensureLifetime(): ActorLifetime {
-    this.lifetime ??= new ActorLifetime(this.address, () => this.usedTasks?.becameMovable())
-    if (this.isStopped || this.running?.name === STOP) this.lifetime.stop()
-    return this.lifetime
   }
 }

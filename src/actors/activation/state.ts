@@ -8,23 +8,16 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
 import { adoptValue, copyValue, lostWriteError, OwnedValue, rejectUnstorable } from '../records/owned-value.ts'
 import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/snapshot.ts'
-import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
-import type { ReportingHost } from '../runtime/problems.ts'
+import type { HostedActor } from '../runtime/hosted-class.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { MISTAKES } from '../runtime/mistakes.ts'
+import type { HostedContext } from './hosted-context.ts'
 
 const NO_STATE = snapshotState(undefined)
 
-interface StateOwner {
-  readonly address: string
-  readonly id: string
-  readonly type: HostedClass
-  readonly connections?: SharingConnections | undefined
+interface StateOwner extends LiveActor {
+  readonly context: HostedContext
   stop(): void
-}
-
-/** The actor's connections, whose data can share objects with the state. */
-interface SharingConnections {
-  usedData(): Iterable<ObjectGraph>
-  linkData(state: unknown): void
 }
 
 /** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
@@ -47,22 +40,21 @@ export class ActorState {
    * next start can tell a removed field from one that a newer class adds.
    */
   #defaultFields: readonly string[] = []
-  readonly #host: ReportingHost
   readonly #activation: StateOwner
   readonly #state: OwnedValue
 
   /** @throws EncodeError, DecodeError; any error from the class's migration */
-  constructor(host: ReportingHost, activation: StateOwner, actor: HostedActor, stored: EncodedTerm | undefined) {
-    this.#host = host
+  constructor(activation: StateOwner, actor: HostedActor) {
     this.#activation = activation
 
+    const stored = activation.record.state
     const initial = actor.state
     // Adding defaults to a stored state would run a getter, and keep its result.
     rejectUnstorable(ObjectGraph.of(initial, this.#types), 'this.state')
-    if (stored === undefined) activation.connections?.linkData(undefined)
+    if (stored === undefined) activation.context.connections?.linkData(undefined)
     const loaded = stored === undefined ? copyValue(initial, this.#types) : this.#load(stored, initial)
     if (isPlainObject(initial)) this.#defaultFields = [...new Set([...this.#defaultFields, ...Object.keys(initial)])]
-    const state = new OwnedValue(loaded, this.#types, () => activation.connections?.usedData() ?? [])
+    const state = new OwnedValue(loaded, this.#types, () => activation.context.connections?.usedData() ?? [])
     state.watchInitial(initial)
     this.#state = state
     this.#snapshot = stored ?? NO_STATE
@@ -83,7 +75,7 @@ export class ActorState {
   }
 
   get #types(): TypeRegistry | undefined {
-    return this.#host.environment.types
+    return this.#activation.host.environment.types
   }
 
   #takeSnapshot(graph: ObjectGraph, previous = this.#snapshot): EncodedTerm {
@@ -107,13 +99,13 @@ export class ActorState {
   }
 
   #load(stored: EncodedTerm, initial: unknown): unknown {
-    const { id, type } = this.#activation
+    const { context, type } = this.#activation
     const decoded = checkRestored(this.#decode(stored))
-    this.#activation.connections?.linkData(decoded)
+    context.connections?.linkData(decoded)
     const removed = stored instanceof AnnotatedState ? stored.removed : undefined
     // The names are kept even if this class lacks the fields, because a rolling deploy may return to one that has them.
     if (removed !== undefined) this.#defaultFields = decodeValue(removed.bytes) as string[]
-    const migrated = type.migrate === undefined ? decoded : this.#migrate(decoded, type.migrate, id)
+    const migrated = type.migrate === undefined ? decoded : this.#migrate(decoded, type.migrate, context.id)
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
     }
@@ -138,24 +130,15 @@ export class ActorState {
    */
   checkBetweenTurns(now: number, isThorough: boolean): void {
     this.#hadPendingChange = false
-    const { problems } = this.#host
+    const { address, host, type } = this.#activation
     const path = this.#state.findLostWrite()
-    if (path !== undefined) problems.warnOnce(this.#activation, 'replaced', lostWriteError('this.state', path).message)
-    if (this.hasFailedAsyncTurn) return this.#undoChangeBetweenTurns()
-    if (!isThorough && !this.#activation.type.takeSample(now, this.#snapshot.bytes.length)) return
-    if (this.#isUnchanged()) return
+    if (path !== undefined) host.problems.warnOnce(address, lostWriteError('this.state', path).message, 'lost write')
+    const mustCheck = this.hasFailedAsyncTurn || isThorough || type.takeSample(now, this.#snapshot.bytes.length)
+    if (!mustCheck || this.#isUnchanged()) return
 
-    this.#hadPendingChange = true
-    const message = 'its state changed outside a turn, so the change can be lost'
-    problems.warnOnce(this.#activation, 'outside', `${message}. Use runExclusive() in timers, listeners and streams`)
-  }
-
-  #undoChangeBetweenTurns(): void {
-    if (this.#isUnchanged()) return
-    this.rollBack()
-    const message = 'its state changed outside a turn after a method had failed, so the change was undone'
-    const advice = 'Use Promise.allSettled() in methods, and runExclusive() in timers, listeners and streams'
-    this.#host.problems.warnOnce(this.#activation, 'undone', `${message}. ${advice}`)
+    if (this.hasFailedAsyncTurn) this.rollBack()
+    else this.#hadPendingChange = true
+    host.problems.warnOnce(address, this.hasFailedAsyncTurn ? MISTAKES.changeAfterFailure : MISTAKES.changeOutsideTurn)
   }
 
   /**
@@ -179,7 +162,7 @@ export class ActorState {
 
     // A state that is over a lowered limit may still shrink.
     const { length } = snapshot.bytes
-    const { actorStateBytes } = this.#host.environment.limits
+    const { actorStateBytes } = this.#activation.host.environment.limits
     if (length <= actorStateBytes || length < this.#snapshot.bytes.length) return snapshot
     const message = `the state of ${address} would have ${length} bytes, and the limit is ${actorStateBytes}`
     const advice = 'Keep large data in the storage of a StorageActor'
@@ -219,7 +202,7 @@ export class ActorState {
 
   /** The method has returned normally and may have told others of its change, so the operator must know too. */
   #fail(turnName: string, error: TsunagiError): never {
-    this.#host.problems.failed(this.#activation.address, turnName, error)
+    this.#activation.host.problems.failed(this.#activation.address, turnName, error)
     throw error
   }
 }

@@ -17,10 +17,11 @@ import {
   type SyncReply,
 } from '../protocol/connection-wire.ts'
 import type { Link, ObjectGraph } from '../records/object-graph.ts'
-import type { ActorRecord } from '../records/record.ts'
-import type { GatewayLinks, HostEnvironment } from '../runtime/environment.ts'
-import type { ActorProblems } from '../runtime/problems.ts'
+import type { GatewayLinks } from '../runtime/environment.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { MISTAKES } from '../runtime/mistakes.ts'
 import { type CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
+import type { HostedStorage } from '../storage/storage.ts'
 import {
   type ConnectionOwner,
   connectionId,
@@ -34,28 +35,12 @@ import { findSharedObjects, LINKS_KEY, linkSharedObjects } from './shared-object
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'
-const LATE_OUTPUT =
-  'it sent a message after it had stopped or moved, so the message was dropped. ' +
-  'Clear timers when this.signal aborts, and use an alarm for a delay that is longer than idleTimeout'
 
 type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
 
-/** The parts of an `Activation` that its connections use. */
-interface Instance {
-  readonly address: string
-  readonly fence: number
-  readonly isStopped: boolean
-  readonly running: Turn | undefined
-  readonly turn: Turn | undefined
+/** An actor, whose state can share objects with its connections' data. */
+interface StatefulActor extends LiveActor {
   readonly state: { readonly graph: ObjectGraph } | undefined
-  readonly storage: { section(letter: string): ActorStorage }
-  runNext(turns: readonly Turn[]): void
-}
-
-interface Host {
-  readonly environment: HostEnvironment
-  readonly problems: ActorProblems
-  logFailure(address: string, what: string, error: unknown): void
 }
 
 /**
@@ -67,9 +52,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly address: string
   readonly types: TypeRegistry | undefined
   lastFrame = 0
-  readonly #activation: Instance
-  readonly #host: Host
-  readonly #record: ActorRecord
+  readonly #activation: StatefulActor
   readonly #storage: ActorStorage
   readonly #connections = new Map<string, HostedConnection>()
   readonly #outlets = new Map<string, Outlet>()
@@ -96,14 +79,12 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** Whether code outside a turn, such as a timer, has sent something since the last sweep. */
   #hasSentOutsideTurn = false
 
-  constructor(activation: Instance, host: Host, record: ActorRecord) {
-    this.links = host.environment.gateways()
-    this.types = host.environment.types
+  constructor(activation: StatefulActor, storage: HostedStorage) {
+    this.links = activation.host.environment.gateways()
+    this.types = activation.host.environment.types
     this.address = activation.address
     this.#activation = activation
-    this.#host = host
-    this.#record = record
-    this.#storage = activation.storage.section(CONNECTION_SECTION)
+    this.#storage = storage.section(CONNECTION_SECTION)
   }
 
   get fence(): number {
@@ -131,8 +112,8 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (this.isEmpty) return
 
     // Only a commit proves that these keys are not a later instance's, which would not match this one's state.
-    this.#record.save()
-    await this.#record.flush()
+    this.#activation.record.save()
+    await this.#activation.record.flush()
   }
 
   /** Makes the objects that the state and the connections had in common one object again. Called before any migration. */
@@ -146,7 +127,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     this.#actor = actor as Record<Hook, () => unknown>
     const outbox = new PendingFrames()
     for (const outlet of this.#outlets.values()) outbox.frame(outlet)
-    this.#record.afterCommit(outbox)
+    this.#activation.record.afterCommit(outbox)
     this.#reattach([...this.#connections.values()])
   }
 
@@ -170,7 +151,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
    * Waits until the gateways have all output. The next instance's frames take another route, and could overtake these.
    */
   async flush(): Promise<void> {
-    await this.#record.flush()
+    await this.#activation.record.flush()
     const flushes = Array.from(this.#outlets.values(), ({ gateway }) => this.links.flush(gateway))
     this.#isFlushed = (await Promise.all(flushes)).every(Boolean)
   }
@@ -240,26 +221,24 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (name === 'onStart' && !isError) this.#started(actor as object)
   }
 
-  /** Returns whether the connection had changed. */
-  #store(connection: HostedConnection, turn: Turn): boolean {
-    if (connection.isRemoved) return false
+  #store(connection: HostedConnection, turn: Turn): void {
+    if (connection.isRemoved) return
     const previous = connection.snapshot
     const snapshot = this.#encode(connection)
-    if (snapshot === previous) return false
+    if (snapshot === previous) return
 
     // The turn's code has returned, but this write is still a part of the turn.
     turn.isUntracked = true
     this.#storage.put(connection.id, snapshot)
     connection.snapshot = snapshot
     turn.addEffect({ rollBack: () => (connection.snapshot = previous) })
-    return true
   }
 
   /** @throws EncodeError; TsunagiError `ERR_LIMIT` */
   #encode(connection: HostedConnection): EncodedTerm {
     const encoded = connection.encode()
     const { length } = encoded.bytes
-    const { connectionDataBytes } = this.#host.environment.limits
+    const { connectionDataBytes } = this.#activation.host.environment.limits
     if (encoded === connection.snapshot || !connection.isOpen || length <= connectionDataBytes) return encoded
     const message = `a connection of ${this.address} would store ${length} bytes, and the limit is ${connectionDataBytes}`
     throw new TsunagiError('ERR_LIMIT', `${message} (limits.connectionDataBytes)`)
@@ -277,7 +256,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   /** A connection whose `onConnect` is still running may be refused, so only that turn sees it. */
   list(included?: HostedConnection): HostedConnection[] {
-    const isInTurn = this.#activation.turn !== undefined
+    const isInTurn = this.#activation.runner.current !== undefined
     return [...this.#connections.values()].filter(
       (each) => each.isOpen && (isInTurn || each.snapshot !== undefined || each === included),
     )
@@ -287,16 +266,17 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     const skipped = except === undefined || except === null ? undefined : selectedIds(except)
     const all = this.list(this.#joining?.connection)
     const recipients = skipped === undefined ? all : all.filter(({ id }) => !skipped.has(id))
-    this.#output(recipients, snapshotMessage(message, this.#host.environment.limits.connectionSendBytes))
+    this.#output(recipients, snapshotMessage(message, this.#activation.host.environment.limits.connectionSendBytes))
   }
 
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void {
-    const snapshot = snapshotMessage(message, this.#host.environment.limits.connectionSendBytes)
+    const snapshot = snapshotMessage(message, this.#activation.host.environment.limits.connectionSendBytes)
     if (connection.isOpen) this.#output([connection], snapshot)
   }
 
   close(connection: HostedConnection, status: CloseStatus): void {
-    if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
+    if (this.#activation.runner.current === undefined)
+      this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
     else if (connection.isOpen) {
       this.#turn.rejectIfReadOnly('close a connection')
       this.#turn.addEffect({ rollBack: () => (connection.closing = null) })
@@ -326,9 +306,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   /** Outside a turn, output waits for the commits so far, like the items of a stream. */
   #output(recipients: readonly HostedConnection[], action: Output[0]): void {
-    const { isStopped, turn } = this.#activation
+    const { host, isStopped, runner } = this.#activation
+    const turn = runner.current
     if (recipients.length === 0) return
-    if (turn === undefined && isStopped) return this.#host.problems.warnOnce(this, 'late output', LATE_OUTPUT)
+    if (turn === undefined && isStopped) return host.problems.warnOnce(this.address, MISTAKES.outputAfterStop)
 
     const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
     const greeted = turn?.name === CONNECT_METHOD || turn?.name === 'onReattach' ? this.#subject : undefined
@@ -342,7 +323,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     }
     if (turn !== undefined) return
     this.#hasSentOutsideTurn = true
-    this.#record.afterCommit(outbox)
+    this.#activation.record.afterCommit(outbox)
   }
 
   #outboxOf(turn: Turn): PendingFrames {
@@ -422,18 +403,17 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** The hook's result is dropped, because it would become the reply. */
   #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
     const turn = this.#turn
+    turn.hook = hook
     this.#subject = connection
-    turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
-    this.#host.problems.watchHook(this.address, hook, turn)
+    turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection) })
     const result = this.#actor?.[hook](connection, ...args)
     return isPromiseLike(result) ? result.then(() => {}) : undefined
   }
 
   /** The failed turn commits nothing, so another turn ends the connection, ahead of its next message. */
-  #hookFailed(hook: Hook, connection: HostedConnection, error: unknown): void {
-    this.#host.logFailure(this.address, hook, error)
+  #hookFailed(hook: Hook, connection: HostedConnection): void {
     // The gateway must not learn of the failure first: after a crash, it would retry only the later messages.
-    this.#record.save()
+    this.#activation.record.save()
     if (hook === 'onConnect') this.#remove(connection)
     else if (hook === 'onClose') this.#runNext(CLEANUP, [connection], ({ id }) => this.#storage.delete(id))
     else this.#runNext(CLEANUP, [connection], () => this.close(connection, CLOSE.failed))
@@ -451,14 +431,13 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
         queue(index + 1)
         return work(connection)
       })
-      turn.result.catch(() => {})
-      this.#activation.runNext([turn])
+      this.#activation.runner.runNext([turn])
     }
     queue(0)
   }
 
   get #turn(): Turn {
-    return this.#activation.running as Turn
+    return this.#activation.runner.running as Turn
   }
 
   #add(stored: StoredConnection): HostedConnection {

@@ -6,33 +6,33 @@
 // of different callers.
 import type { Activation } from '../activation/activation.ts'
 import { type Probe, REJECTED, refusalWithError } from '../protocol/wire.ts'
-import type { HostEnvironment } from '../runtime/environment.ts'
 import { CallTurn, type Turn } from '../runtime/turn.ts'
 
 /** Called when a call from a turn has been queued at `activation`. */
-export function startProbe({ address, running }: Activation, environment: HostEnvironment): void {
-  if (running !== undefined) forward(running, running.startedAt, [address], environment)
+export function startProbe(activation: Activation): void {
+  const { running } = activation.runner
+  if (running !== undefined) forward(activation, running.startedAt, [activation.address])
 }
 
-export function receiveProbe(activation: Activation, probe: Probe, environment: HostEnvironment): void {
+export function receiveProbe(activation: Activation, probe: Probe): void {
   const [address, caller, number, origin, path] = probe
-  const { mailbox, running } = activation
+  const { running } = activation.runner
   const isProbed = (turn: Turn): boolean =>
     turn instanceof CallTurn && turn.header.number === number && turn.header.caller === caller
 
-  const waiting = mailbox.find(isProbed)
+  const waiting = activation.mailbox.turns.find(isProbed)
   if (running === undefined || (waiting === undefined && !isProbed(running))) return
-  if (!path.includes(address)) return forward(running, origin, [...path, address], environment)
+  if (!path.includes(address)) return forward(activation, origin, [...path, address])
   if (waiting === undefined || path[0] !== address || running.startedAt !== origin) return
 
   const message = `the call would wait for itself: ${[...path, address].join(' -> ')}`
   const advice = 'Make one of these calls with runInBackground().'
-  activation.removeQueued((turn) => turn === waiting)
+  activation.mailbox.remove((turn) => turn === waiting)
   waiting.refuse(refusalWithError(REJECTED, 'ERR_ACTOR_CYCLE', `${message}. ${advice}`))
 }
 
-function forward({ awaited }: Turn, origin: number, path: readonly string[], environment: HostEnvironment): void {
-  for (const { address, number, host } of awaited ?? []) {
+function forward({ host: { environment }, runner }: Activation, origin: number, path: readonly string[]): void {
+  for (const { address, number, host } of runner.running?.awaited ?? []) {
     if (host !== undefined) environment.sendProbe(host, [address, environment.caller, number, origin, path])
   }
 }

@@ -285,7 +285,8 @@ export class Departure implements ShutdownParticipant {
   #watchHooks(): void {
     const now = this.#host.environment.clock.now()
     for (const [type, state] of this.#hooks) if (state === 'running') this.#hooks.delete(type)
-    for (const { running, type } of this.#stopping) {
+    for (const { runner, type } of this.#stopping) {
+      const { running } = runner
       if (running?.name !== STOP || this.#hooks.get(type) === 'slow') continue
       this.#hooks.set(type, now - running.startedAt < SLOW_HOOK_MS ? 'running' : 'slow')
     }
@@ -302,7 +303,7 @@ export class Departure implements ShutdownParticipant {
 
     this.#stragglers = this.#stragglers.filter(({ isStopped }) => !isStopped)
     this.#stragglingMethods = new Set(
-      this.#stragglers.flatMap(({ running, type }) => (running ? `${type.name}.${running.name}` : [])),
+      this.#stragglers.flatMap(({ runner: { running }, type }) => (running ? `${type.name}.${running.name}` : [])),
     )
 
     if (this.#stopping.size === 0) {
@@ -328,7 +329,7 @@ export class Departure implements ShutdownParticipant {
     if (hasDrainJustEnded) this.#stragglers.push(activation)
 
     const runsQueue = !hasDrainJustEnded && !this.#environment.hasSuccessor(activation.type.name)
-    if (!runsQueue || activation.mailbox.length === 0) activation.stop()
+    if (!runsQueue || activation.mailbox.turns.length === 0) activation.stop()
     else if (!isKnown) void activation.stopAfterQueued(() => true)
   }
 
@@ -344,8 +345,8 @@ export class Departure implements ShutdownParticipant {
   }
 
   #reportUnfinishedTurns(): void {
-    for (const { address, record, running } of this.#host.activations) {
-      if (running !== undefined) this.cutShort(`${running.label}() was still running`, address)
+    for (const { address, record, runner } of this.#host.activations) {
+      if (runner.running !== undefined) this.cutShort(`${runner.running.label}() was still running`, address)
       else if (record?.isCommitted === false) this.cutShort('the store did not confirm the last commit', address)
     }
   }

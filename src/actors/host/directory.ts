@@ -4,7 +4,7 @@ import { ALARM_PREFIX, RECORD_PREFIX, TASKS_PREFIX } from '../../store/engine/ac
 import type { StoreCore } from '../../store/values/store-core.ts'
 import type { ActorClient } from '../caller/client.ts'
 import { splitAddress } from '../protocol/wire.ts'
-import { ownerOf, summarizeRecord } from '../records/record-format.ts'
+import { parseRecord } from '../records/record-format.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 import type { ActorHost } from './host.ts'
 
@@ -20,7 +20,8 @@ export async function* listActors(core: StoreCore, { locate }: HostEnvironment, 
   await core.catchUp()
   for await (const [key, { expiresAt }] of core.scan(prefix, false)) {
     // Only a record without data expires.
-    const owner = expiresAt === undefined ? null : ownerOf(await core.read(key))
+    const owner =
+      expiresAt === undefined ? null : parseRecord(key.slice(RECORD_PREFIX.length), await core.read(key)).owner
     const isLive = owner !== null && (await locate(owner).catch(() => owner)) !== undefined
     if (expiresAt === undefined || isLive) yield key.slice(prefix.length)
   }
@@ -33,16 +34,17 @@ export async function describeActor(core: StoreCore, host: ActorHost, address: s
   const entry = await core.read(RECORD_PREFIX + address)
   if (entry === undefined) return undefined
 
-  const { owner, alarm, alarmFailures } = summarizeRecord(address, entry)
+  const { owner, alarm, alarmFailures } = parseRecord(address, entry)
   const node = owner === null ? null : ((await locate(owner)) ?? null)
   if (node === null && entry.expiresAt !== undefined) return undefined
 
   const live = node === host.environment.node.name ? host.find(address) : undefined
+  const running = live?.runner.running
   const activity = live && {
-    mailbox: live.mailbox.length,
-    connections: live.connections?.size ?? 0,
-    method: live.running?.label ?? null,
-    runningMs: live.running === undefined ? 0 : Math.round(clock.now() - live.running.startedAt),
+    mailbox: live.mailbox.turns.length,
+    connections: live.context.connections?.size ?? 0,
+    method: running?.label ?? null,
+    runningMs: running === undefined ? 0 : Math.round(clock.now() - running.startedAt),
   }
   const [className, id] = splitAddress(address)
   return { class: className, id, node, alarm, alarmFailures, activity: activity ?? null }

@@ -1,14 +1,8 @@
 import type { Clock } from '../../base/clock.ts'
 import type { BackgroundWork } from '../runtime/background.ts'
 import type { HostedClass } from '../runtime/hosted-class.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
 import type { Turn } from '../runtime/turn.ts'
-
-interface GracedActor {
-  readonly type: HostedClass
-  readonly isStopped: boolean
-  readonly running: Turn | undefined
-  readonly mailbox: readonly Turn[]
-}
 
 /**
  * The first phase of a host's shutdown. It lasts while background work is running, or while a turn that may start such
@@ -19,17 +13,17 @@ export class GracePeriod {
   readonly #work: ReadonlySet<BackgroundWork>
   readonly #startedAt: number
   /** The actors that may still have included turns. */
-  readonly #actors = new Set<GracedActor>()
+  readonly #actors = new Set<LiveActor>()
   readonly #included = new WeakSet<Turn>()
 
-  constructor(clock: Clock, work: ReadonlySet<BackgroundWork>, live: Iterable<GracedActor>) {
+  constructor(clock: Clock, work: ReadonlySet<BackgroundWork>, live: Iterable<LiveActor>) {
     this.#clock = clock
     this.#work = work
     this.#startedAt = clock.now()
     for (const actor of live) for (const turn of turnsOf(actor)) this.include(actor, turn)
   }
 
-  include(actor: GracedActor, turn: Turn): void {
+  include(actor: LiveActor, turn: Turn): void {
     if (!this.#hasTime(actor.type)) return
     this.#actors.add(actor)
     this.#included.add(turn)
@@ -41,7 +35,7 @@ export class GracePeriod {
   }
 
   get isOver(): boolean {
-    const isAwaited = (actor: GracedActor): boolean =>
+    const isAwaited = (actor: LiveActor): boolean =>
       !actor.isStopped && this.#hasTime(actor.type) && turnsOf(actor).some((turn) => this.#included.has(turn))
     return !this.hasWork && ![...this.#actors].some(isAwaited)
   }
@@ -51,6 +45,6 @@ export class GracePeriod {
   }
 }
 
-function turnsOf({ running, mailbox }: GracedActor): readonly Turn[] {
-  return running === undefined ? mailbox : [running, ...mailbox]
+function turnsOf({ mailbox, runner }: LiveActor): readonly Turn[] {
+  return runner.running === undefined ? mailbox.turns : [runner.running, ...mailbox.turns]
 }

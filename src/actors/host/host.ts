@@ -6,11 +6,11 @@ import { UNAVAILABLE } from '../../calls/protocol/wire.ts'
 import { type Term, tuple } from '../../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../../store/engine/actor-keys.ts'
 import { Activation, type ActivationHost } from '../activation/activation.ts'
+import { fireAlarm, suspectAlarm } from '../activation/alarm.ts'
 import { CONNECTION_METHODS } from '../protocol/connection-wire.ts'
 import {
   AGAIN,
   DECLINED,
-  DELETE_METHOD,
   decodeHeader,
   FROM_TURN,
   isValidId,
@@ -19,7 +19,6 @@ import {
   REDIRECTED,
   REJECTED,
   refusalWithError,
-  STOP_METHOD,
   splitAddress,
   UNOWNED,
   WAKE_METHOD,
@@ -29,9 +28,9 @@ import type { BackgroundWork } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 import type { HostEvent, Verdict } from '../runtime/host-phase.ts'
 import type { HostedClass } from '../runtime/hosted-class.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
 import { ActorProblems } from '../runtime/problems.ts'
 import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from '../runtime/turn.ts'
-import { crashDelayMs, MAX_COPY_WAIT_MS, mayHaveCrashed } from '../tasks/crash-guard.ts'
 import { TaskHandover } from '../tasks/task-handover.ts'
 import { WaitingTasks } from '../tasks/waiting-tasks.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
@@ -43,7 +42,6 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
-const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
 export class ActorHost implements ActivationHost {
@@ -84,6 +82,7 @@ export class ActorHost implements ActivationHost {
     this.#sweepTimer = every(interval, pollingClock(this.environment.clock), () => void this.#sweep())
   }
 
+  /** Queues a call at its actor, which is claimed first unless it is live here, or else refuses the call. */
   receive(call: Invocation): void {
     const header = decodeHeader(call.target)
     if (header === undefined) return call.refuse(refusalWithError(REJECTED, 'ERR_PROTOCOL', 'invalid call to an actor'))
@@ -94,9 +93,11 @@ export class ActorHost implements ActivationHost {
 
     const isFromTurn = (header.flags & FROM_TURN) !== 0
     const verdict = this.departure.routeCall(call, type, header.address, isFromTurn)
-    if (isFromTurn && known?.isStopping && known.running !== undefined) {
-      known.park(new CallTurn(call, header, type.errors))
-      return startProbe(known, this.environment)
+    if (isFromTurn && known?.isStopping && known.runner.running !== undefined) {
+      // The call is refused when the running turn ends. The two turns may be waiting for each other, and deadlock probes
+      // can follow only calls that are in a mailbox.
+      known.mailbox.push(new CallTurn(call, header, type.errors))
+      return startProbe(known)
     }
     if (!staysHere(verdict)) {
       if ((header.flags & REDIRECTED) !== 0) this.#abandonStaleClaim(header.address)
@@ -104,7 +105,7 @@ export class ActorHost implements ActivationHost {
     }
 
     call.stats = type.methods.stats.get(call.method)
-    if (call.stats === undefined && !accepts(type, call.method)) {
+    if (call.stats === undefined && !type.accepts(call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
       const lack = CONNECTION_METHODS.has(call.method)
         ? 'does not extend ConnectedActor'
@@ -118,8 +119,68 @@ export class ActorHost implements ActivationHost {
 
     const turn = new CallTurn(call, header, type.errors)
     this.departure.accepted(activation, turn)
-    activation.enqueue(turn)
-    if (isFromTurn && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
+    activation.runner.enqueue(turn)
+    if (isFromTurn && activation.mailbox.turns.at(-1) === turn) startProbe(activation)
+  }
+
+  #findClass(address: string): HostedClass | undefined {
+    const [className, id] = splitAddress(address)
+    return isValidId(id) ? this.classes.get(className) : undefined
+  }
+
+  #activate(type: HostedClass, address: string, flags = 0): Activation | undefined {
+    const hostLock = this.environment.hostLock(this.environment.clock.now())
+    if (hostLock === undefined) return undefined
+
+    const activation = new Activation(this, type, address)
+    this.#live.set(address, activation)
+    this.#claim(activation, hostLock, (flags & REDIRECTED) !== 0).then(
+      (refusal) => refusal === undefined || activation.abort(refusal),
+      (error: unknown) => activation.abort(toRefusal(error)),
+    )
+    return activation
+  }
+
+  /** Claims an actor and starts it. Otherwise resolves with the refusal for its calls. */
+  async #claim(activation: Activation, hostLock: string, isRedirected: boolean): Promise<Term> {
+    const { environment } = this
+    const { address, type } = activation
+    const self = environment.node.name
+    while (this.#holds.has(address)) await this.#holds.get(address)
+
+    const entry = await environment.read(RECORD_PREFIX + address)
+    const record = new ActorRecord(address, entry, this.#committer, activation)
+
+    const owner = record.owner === null ? undefined : await environment.locate(record.owner)
+    if (activation.isStopped) return AGAIN
+    const isNamesake = owner === self && environment.isHeldByNamesake?.(record.owner as string) === true
+    if (isNamesake) skipWakes(activation)
+    if (isNamesake || (owner !== undefined && owner !== self)) return tuple(MOVED, owner)
+    // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
+    if (owner === undefined && isRedirected) return UNOWNED
+
+    const { actors } = environment.limits
+    if (this.#claims >= actors) {
+      return refusalWithError(DECLINED, 'ERR_LIMIT', `${self} already hosts ${actors} actors (limits.actors)`)
+    }
+
+    record.owner = hostLock
+    record.replies.expire(environment.wallClock())
+    suspectAlarm(address, record, this)
+    record.save()
+    this.#claims++
+    try {
+      if (!(await record.flush())) return AGAIN
+      if (type.takesConnections) await activation.loadConnections(record)
+    } finally {
+      this.#claims--
+    }
+    if (activation.isStopped) return AGAIN
+
+    this.#claims++
+    type.actors++
+    activation.start(record)
+    return undefined
   }
 
   /** See `AlarmEnvironment.wake`. The actor usually belongs on this host, so `call` is only the fallback. */
@@ -127,9 +188,9 @@ export class ActorHost implements ActivationHost {
     const activation = this.#activateFor('alarm', address)
     if (activation === undefined) return call(address)
 
-    const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
+    const turn = new WakeTurn(address, () => fireAlarm(activation), call)
     this.departure.accepted(activation, turn)
-    activation.enqueue(turn)
+    activation.runner.enqueue(turn)
     return turn.result
   }
 
@@ -143,10 +204,10 @@ export class ActorHost implements ActivationHost {
 
     const activation = this.#activateFor('task', address)
     if (activation === undefined) return
-    if (activation.hasStarted) return activation.tasks.wake()
+    if (activation.hasStarted) return activation.context.tasks.wake()
 
-    const turn = new TaskTurn('(tasks)', address, () => activation.tasks.wake())
-    activation.enqueue(turn)
+    const turn = new TaskTurn('(tasks)', address, () => activation.context.tasks.wake())
+    activation.runner.enqueue(turn)
     await turn.result
   }
 
@@ -160,7 +221,7 @@ export class ActorHost implements ActivationHost {
 
   receiveProbe(probe: Probe): void {
     const activation = this.#live.get(probe[0])
-    if (activation !== undefined) receiveProbe(activation, probe, this.environment)
+    if (activation !== undefined) receiveProbe(activation, probe)
   }
 
   isRunning(address: string): boolean {
@@ -213,9 +274,9 @@ export class ActorHost implements ActivationHost {
     const now = this.environment.clock.now()
     const queued = new Map<HostedClass, number>()
     const tasks = new Map<HostedClass, number>()
-    for (const { address, mailbox, running, runningTasks, type } of this.#live.values()) {
-      if (running !== undefined) this.#slowTurns.add(address, running, now)
-      if (mailbox.length > 0) queued.set(type, (queued.get(type) ?? 0) + mailbox.length)
+    for (const { address, mailbox, runner, runningTasks, type } of this.#live.values()) {
+      if (runner.running !== undefined) this.#slowTurns.add(address, runner.running, now)
+      if (mailbox.turns.length > 0) queued.set(type, (queued.get(type) ?? 0) + mailbox.turns.length)
       if (runningTasks > 0) tasks.set(type, (tasks.get(type) ?? 0) + runningTasks)
     }
 
@@ -229,11 +290,11 @@ export class ActorHost implements ActivationHost {
 
   // Called by activations
 
-  turnFinished({ address, type }: Activation, turn: Turn): number {
-    const now = this.environment.clock.now()
-    type.turns++
-    this.#slowTurns.add(address, turn, now)
-    return now
+  /** The one place where a turn is counted, timed and, if it has failed, reported. */
+  turnEnded(activation: LiveActor, turn: Turn, now: number): void {
+    activation.type.turns++
+    this.#slowTurns.add(activation.address, turn, now)
+    this.problems.turnEnded(activation, turn)
   }
 
   remove(activation: Activation, hasStarted: boolean): void {
@@ -253,79 +314,11 @@ export class ActorHost implements ActivationHost {
     if (!this.departure.cutShort(`${work} ${outcome}`, address)) this.problems.workLost(address, work, outcome)
   }
 
-  logFailure(address: string, what: string, error: unknown): void {
-    this.problems.failed(address, what, error)
-  }
-
   /** Returns the actor that an alarm or a task should run in, unless this host does not take the event. */
   #activateFor(event: HostEvent, address: string): Activation | undefined {
     const type = this.#findClass(address)
     if (type === undefined || !staysHere(this.departure.route(event, type, address))) return undefined
     return this.#live.get(address) ?? this.#activate(type, address)
-  }
-
-  #findClass(address: string): HostedClass | undefined {
-    const [className, id] = splitAddress(address)
-    return isValidId(id) ? this.classes.get(className) : undefined
-  }
-
-  #activate(type: HostedClass, address: string, flags = 0): Activation | undefined {
-    const hostLock = this.environment.hostLock(this.environment.clock.now())
-    if (hostLock === undefined) return undefined
-
-    const activation = new Activation(this, type, address)
-    this.#live.set(address, activation)
-    this.#claim(activation, hostLock, (flags & REDIRECTED) !== 0).then(
-      (refusal) => refusal === undefined || activation.abort(refusal),
-      (error: unknown) => activation.abort(toRefusal(error)),
-    )
-    return activation
-  }
-
-  /** Claims an actor and starts it. Otherwise resolves with the refusal for its calls. */
-  async #claim(activation: Activation, hostLock: string, isRedirected: boolean): Promise<Term> {
-    const { environment } = this
-    const { address, type } = activation
-    const self = environment.node.name
-    while (this.#holds.has(address)) await this.#holds.get(address)
-
-    const record = new ActorRecord(
-      address,
-      await environment.read(RECORD_PREFIX + address),
-      this.#committer,
-      activation,
-    )
-
-    const owner = record.owner === null ? undefined : await environment.locate(record.owner)
-    if (activation.isStopped) return AGAIN
-    const isNamesake = owner === self && environment.isHeldByNamesake?.(record.owner as string) === true
-    if (isNamesake) skipWakes(activation)
-    if (isNamesake || (owner !== undefined && owner !== self)) return tuple(MOVED, owner)
-    // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
-    if (owner === undefined && isRedirected) return UNOWNED
-
-    const { actors } = environment.limits
-    if (this.#claims >= actors) {
-      return refusalWithError(DECLINED, 'ERR_LIMIT', `${self} already hosts ${actors} actors (limits.actors)`)
-    }
-
-    record.owner = hostLock
-    record.replies.expire(environment.wallClock())
-    suspectAlarm(address, record, this)
-    record.save()
-    this.#claims++
-    try {
-      if (!(await record.flush())) return AGAIN
-      if (type.takesConnections) await activation.loadConnections(record)
-    } finally {
-      this.#claims--
-    }
-    if (activation.isStopped) return AGAIN
-
-    this.#claims++
-    type.actors++
-    activation.start(record)
-    return undefined
   }
 
   /**
@@ -380,34 +373,9 @@ export class ActorHost implements ActivationHost {
   }
 }
 
-/**
- * Delays an alarm that may have crashed the previous host, because it would also crash each host that takes over.
- * Tasks have the same problem, which `tasks/crash-guard.ts` solves.
- *
- * An actor has only one alarm, so the crashes can be counted in the actor's record. If the previous host never released
- * the actor and the alarm was due, the next host increments the count. It commits the count with its claim, before any
- * of the actor's code runs. The count is reset when `onAlarm` returns or throws, or the alarm is canceled.
- */
-function suspectAlarm(address: string, record: ActorRecord, { environment, problems }: ActorHost): void {
-  const { abandonedBy, alarmDueAt } = record
-  if (abandonedBy === null || alarmDueAt === null) return
-  const lostAt = Math.floor(environment.lockEndedAt(abandonedBy) ?? environment.wallClock())
-  if (alarmDueAt > lostAt || !mayHaveCrashed(record, environment)) return
-
-  const crashes = (record.alarmCrashes?.[0] ?? 0) + 1
-  if (crashes === 1) {
-    record.alarmCrashes = [crashes, environment.isOnlyCopy() ? lostAt + MAX_COPY_WAIT_MS : 0]
-    return
-  }
-
-  const delayMs = crashDelayMs(address, '', crashes - 1)
-  record.alarmCrashes = [crashes, lostAt + delayMs]
-  problems.alarmCrashed(address, crashes, delayMs)
-}
-
 /** No call can reach a namesake, and it watches the same alarms. With this reply, the sender checks again in a second. */
 function skipWakes(activation: Activation): void {
-  for (const turn of activation.removeQueued(({ name }) => name === WAKE_METHOD)) {
+  for (const turn of activation.mailbox.remove(({ name }) => name === WAKE_METHOD)) {
     turn.finish(false, null)
     turn.committed()
   }
@@ -415,12 +383,6 @@ function skipWakes(activation: Activation): void {
 
 function staysHere(verdict: Verdict): boolean {
   return verdict === 'run' || verdict === 'wait'
-}
-
-function accepts({ methods, takesConnections }: HostedClass, method: string): boolean {
-  return (
-    methods.has(method) || (takesConnections && CONNECTION_METHODS.has(method)) || BUILT_IN_METHODS.includes(method)
-  )
 }
 
 /** Most store errors are resolved by a failover, so the caller tries again until its timeout. */

@@ -1,4 +1,5 @@
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
+import { defaultLimits } from '../../base/limits.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
 import { abortable, deferred } from '../../base/wait.ts'
@@ -206,7 +207,7 @@ export class ActorServer {
       node,
       clock,
       logger,
-      limits,
+      limits: { ...defaultLimits, ...limits },
       types: this.#types,
       exceptions: internalsOf(node).calls.core.exceptions,
       caller: this.#client.caller,
@@ -225,7 +226,6 @@ export class ActorServer {
       gateways: () => this.#client.connections,
       requestReceipt: (to, address, caller) => this.#client.requestReceipt(to, address, caller),
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
-      started: (address, failure) => this.#host.problems.started(address, failure),
     }
   }
 

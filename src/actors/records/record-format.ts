@@ -41,12 +41,11 @@ type StoredRecord = readonly [
   alarmCrashes?: AlarmCrashes | undefined,
 ]
 
-/** The contents of a record. `ActorRecord` describes the fields. */
+/** The contents of a record, apart from its replies. `ActorRecord` describes the fields. */
 export interface RecordFields {
   readonly owner: string | null
   readonly alarm: number | null
   readonly state: EncodedTerm | undefined
-  readonly replies: readonly StoredReplies[]
   readonly alarmFailures: number
   readonly storageId: string | undefined
   readonly wasDeleted?: boolean
@@ -63,26 +62,24 @@ export function newStorageId(): string {
 }
 
 /** A missing record is an empty one. @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
-export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undefined): Required<RecordFields> {
-  const [
-    ,
-    owner = null,
-    alarm = null,
-    stored = [],
-    replies = [],
-    alarmFailures = 0,
-    storageId,
-    history,
-    ,
-    alarmCrashes,
-  ] = entry === undefined ? [] : parse(address, entry)
+export function parseRecord(
+  address: string,
+  entry: Pick<Entry, 'bytes'> | undefined,
+): Required<RecordFields> & { readonly replies: readonly StoredReplies[] } {
+  const fields: StoredRecord = entry === undefined ? [RECORD_FORMAT, null, null, [], []] : parse(address, entry)
+  const [, owner, alarm, stored, replies, alarmFailures = 0, storageId, history, , alarmCrashes] = fields
   const wasDeleted = (history?.[1] ?? 0) > 0
   return { owner, alarm, state: parseState(stored), replies, alarmFailures, storageId, wasDeleted, alarmCrashes }
 }
 
 /** The write that replaces the record with version `expected`, or creates it. */
-export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
-  const { owner, alarm, state, replies, storageId } = fields
+export function recordWrite(
+  address: string,
+  fields: RecordFields,
+  replies: readonly StoredReplies[],
+  expected?: Version,
+): Put {
+  const { owner, alarm, state, storageId } = fields
   const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
   const required = [format, owner, alarm, stateFields(state), replies] satisfies StoredRecord
   const value = exact([...required, ...optionalFields(fields)])
@@ -120,17 +117,6 @@ export function alarmWrite(address: string, alarm: number | null): Put | Delete 
 /** A stored value without the version byte of the External Term Format. */
 export function valueBytes({ bytes }: Pick<Entry, 'bytes'>): Buffer {
   return asBuffer(bytes).subarray(1)
-}
-
-/** See `ActorRecord.owner`. */
-export function ownerOf(record: Entry | undefined): string | null {
-  return record === undefined ? null : (decodeValue(valueBytes(record)) as StoredRecord)[1]
-}
-
-/** The parts of a record that operators may see. */
-export function summarizeRecord(address: string, entry: Entry) {
-  const [, owner, alarm, , , alarmFailures = 0] = parse(address, entry)
-  return { owner, alarm, alarmFailures }
 }
 
 function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {

@@ -192,18 +192,8 @@ export class ActorRecord {
     this.#writingKeys = keys
     this.#queuedKeys = undefined
 
-    const { owner, alarm, state, alarmFailures, alarmCrashes, alarmDueAt, storageId } = this
-    const fields = {
-      owner,
-      alarm,
-      state,
-      replies: this.replies.toStored(),
-      alarmFailures,
-      alarmCrashes,
-      storageId,
-      wasDeleted: this.wasDeleted,
-    }
-    const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
+    const { alarmDueAt, storageId } = this
+    const writes: (Put | Delete)[] = [recordWrite(this.#address, this, this.replies.toStored(), this.version)]
 
     if (alarmDueAt !== this.#indexedAlarm) {
       writes.push(alarmWrite(this.#address, alarmDueAt))

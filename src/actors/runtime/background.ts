@@ -3,34 +3,13 @@ import type { Timer } from '../../base/clock.ts'
 import { errorMessageWithName, hasCode } from '../../base/errors.ts'
 import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
 import { runDetached } from '../../calls/context/current-call.ts'
-import type { HostEvent, HostPhase, Verdict } from './host-phase.ts'
-import type { HostedClass } from './hosted-class.ts'
+import type { HostPhase } from './host-phase.ts'
 import type { ActorLifetime } from './lifetime.ts'
-import type { ReportingHost } from './problems.ts'
+import type { Host, LiveActor } from './live-actor.ts'
 import { runInTurn, stoppedError, type Turn, type TurnEffect } from './turn.ts'
 
 /** How long work may run if its actor was already stopping when it started. A longer `gracePeriod` replaces this. */
 const LATE_WORK_MS = 5000
-
-/** The host of a {@link BackgroundWork}. */
-export interface BackgroundHost extends ReportingHost {
-  /** The work that waits for a commit, or is running with a live signal. It can outlast its actor. */
-  readonly backgroundWork: Set<BackgroundWork>
-  readonly departure: {
-    readonly phase: HostPhase
-    readonly isPastGrace: boolean
-    readonly isCrash: boolean
-    awaitCleanup(address: string, stopped: Promise<void>): void
-    route(event: HostEvent, type: HostedClass, address: string, isNested: boolean): Verdict
-  }
-  /** Warns about work that has not finished. */
-  workLost(address: string, work: string, outcome: string): void
-}
-
-interface WorkOwner {
-  readonly address: string
-  readonly type: HostedClass
-}
 
 /**
  * One call of `runInBackground`. Once its turn is committed, the application relies on the work, so it starts even if
@@ -38,14 +17,14 @@ interface WorkOwner {
  */
 export class BackgroundWork implements TurnEffect {
   readonly controller = new AbortController()
-  readonly owner: WorkOwner
+  readonly owner: LiveActor
   /** The host's phase when the work was requested. */
   readonly requestedIn: HostPhase
   /** The run of a background task. A leaving host waits for it, whereas it aborts other work. */
   readonly isTask: boolean
   isStarted = false
   isLate = false
-  readonly #host: BackgroundHost
+  readonly #host: Host
   readonly #lifetime: ActorLifetime
   readonly #name: string
   readonly #start: () => void
@@ -55,26 +34,19 @@ export class BackgroundWork implements TurnEffect {
   #stopped: Promise<void> | undefined
 
   /** @param turn the turn that must be committed first */
-  constructor(
-    host: BackgroundHost,
-    owner: WorkOwner,
-    lifetime: ActorLifetime,
-    work: (signal: AbortSignal) => unknown,
-    turn: Turn | undefined,
-    isTask = false,
-  ) {
+  constructor(owner: LiveActor, work: (signal: AbortSignal) => unknown, turn: Turn | undefined, isTask = false) {
     this.isTask = isTask
     this.owner = owner
-    this.requestedIn = host.departure.phase
-    this.#host = host
-    this.#lifetime = lifetime
+    this.requestedIn = owner.host.departure.phase
+    this.#host = owner.host
+    this.#lifetime = owner.context.ensureLifetime()
     this.#name = turn === undefined ? 'background work' : `the background work of ${turn.label}()`
     this.#start = bindContext(() => {
       this.#stopped = this.#run(work)
     })
 
     if (turn !== undefined) turn.addEffect(this)
-    else if (lifetime.signal.aborted) this.cutShort('the actor has stopped')
+    else if (this.#lifetime.signal.aborted) this.cutShort('the actor has stopped')
     else {
       this.keep()
       this.committed()

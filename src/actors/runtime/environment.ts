@@ -39,17 +39,7 @@ export interface HostEnvironment extends CommitterHost {
   readonly types?: TypeRegistry
   /** Logs a method's error if it is unexpected. */
   readonly exceptions?: { report(method: string, error: unknown): void }
-  readonly limits: Pick<
-    Limits,
-    | 'actors'
-    | 'actorBackgroundTasks'
-    | 'actorMailbox'
-    | 'mailboxBytes'
-    | 'actorStateBytes'
-    | 'actorWriteBytes'
-    | 'connectionDataBytes'
-    | 'connectionSendBytes'
-  >
+  readonly limits: Required<Limits>
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
@@ -71,6 +61,4 @@ export interface HostEnvironment extends CommitterHost {
   /** Asks a calling node which of its calls to an actor are settled. See `RECEIPTS`. */
   requestReceipt(node: string, address: string, caller: number): void
   sendProbe(node: string, probe: Probe): void
-  /** Called when an actor has started, or has failed to. */
-  started(address: string, failure: { readonly error: unknown } | undefined): void
 }

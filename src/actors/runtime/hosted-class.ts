@@ -7,7 +7,15 @@ import type { ErrorDetails } from '../../calls/protocol/errors.ts'
 import { MethodTable, type ProviderOptions } from '../../calls/provider/methods.ts'
 import { Actor } from '../api/actor.ts'
 import { ConnectedActor } from '../api/connected-actor.ts'
-import { checkClassName, decodeHeader, splitAddress } from '../protocol/wire.ts'
+import { CONNECTION_METHODS } from '../protocol/connection-wire.ts'
+import {
+  checkClassName,
+  DELETE_METHOD,
+  decodeHeader,
+  STOP_METHOD,
+  splitAddress,
+  WAKE_METHOD,
+} from '../protocol/wire.ts'
 import { keepTurn } from './turn.ts'
 
 /** Looking for changes between turns doubles the cost of a turn, so a class checks its first turns and then a sample. */
@@ -18,6 +26,7 @@ const SAMPLED_BYTES_PER_MS = 100
 const SLOW_MS = 5
 /** The weight of the latest turn in a method's average duration. */
 const AVERAGE_GAIN = 1 / 8
+const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 const HOOKS = ['onStart', 'onAlarm', 'onStop', 'onConnect', 'onMessage', 'onReattach', 'onClose']
 
 /** An actor as its host sees it, including the hooks, which are `protected`. */
@@ -62,23 +71,8 @@ export class HostedClass {
   #nextSampleAt = Number.NEGATIVE_INFINITY
 
   /** @throws OptionError */
-  constructor(
-    name: string,
-    Class: unknown,
-    {
-      idleTimeout,
-      errors,
-      schemas,
-      intercept,
-      context,
-      adaptArgs,
-      queue,
-      migrate,
-      rebalance,
-      turnTimeout,
-      gracePeriod,
-    }: ClassSettings,
-  ) {
+  constructor(name: string, Class: unknown, settings: ClassSettings) {
+    const { adaptArgs, context, intercept, migrate, queue, schemas } = settings
     this.name = checkClassName(name)
     if (typeof Class !== 'function' || !(Class.prototype instanceof Actor)) {
       throw new OptionError(`classes.${name}`, Class, 'a class that extends Actor')
@@ -87,7 +81,7 @@ export class HostedClass {
     const prototype = Class.prototype as unknown as Record<string, unknown>
     this.Class = Class as new () => Actor
     this.takesConnections = Class.prototype instanceof ConnectedActor
-    this.rebalance = boolean(rebalance ?? true, 'rebalance')
+    this.rebalance = boolean(settings.rebalance ?? true, 'rebalance')
     const base = (this.takesConnections ? ConnectedActor : Actor).prototype
     this.methods = new MethodTable(name, prototype, {
       base,
@@ -102,10 +96,10 @@ export class HostedClass {
     this.#slice = queue === undefined ? undefined : new TimeSlice()
     this.queue = queue ?? Number.POSITIVE_INFINITY
     this.readOnly = new Set(listOf(string)((Class as typeof Actor).readOnly, `${name}.readOnly`))
-    this.idleTimeout = idleTimeout
-    this.errors = errors
-    this.turnTimeout = duration(turnTimeout ?? Number.POSITIVE_INFINITY, 'turnTimeout')
-    this.gracePeriod = checkGracePeriod(gracePeriod ?? 0, 'gracePeriod')
+    this.idleTimeout = settings.idleTimeout
+    this.errors = settings.errors
+    this.turnTimeout = duration(settings.turnTimeout ?? Number.POSITIVE_INFINITY, 'turnTimeout')
+    this.gracePeriod = checkGracePeriod(settings.gracePeriod ?? 0, 'gracePeriod')
     this.migrate = migrate === undefined ? undefined : fn(migrate, `migrate.${name}`)
     this.hasStopHook = prototype.onStop !== (Actor.prototype as unknown as HostedActor).onStop
 
@@ -119,6 +113,14 @@ export class HostedClass {
     for (const method of this.readOnly) {
       if (!this.methods.has(method)) throw new OptionError(`${name}.readOnly`, method, `only methods of ${name}`)
     }
+  }
+
+  accepts(method: string): boolean {
+    return this.methods.has(method) || this.isConnectionEvent(method) || BUILT_IN_METHODS.includes(method)
+  }
+
+  isConnectionEvent(method: string): boolean {
+    return this.takesConnections && CONNECTION_METHODS.has(method)
   }
 
   /**

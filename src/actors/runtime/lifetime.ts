@@ -9,7 +9,7 @@ import type { HostPhase } from './host-phase.ts'
 import { stoppedError } from './turn.ts'
 
 /** The parts of a `BackgroundWork` that its actor uses. */
-interface Work {
+export interface Work {
   readonly requestedIn: HostPhase
   readonly isStarted: boolean
   cutShort(cause: string): void

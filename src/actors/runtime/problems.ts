@@ -6,14 +6,19 @@ import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { describeError, isRegisteredError } from '../../calls/protocol/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../../calls/provider/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../../store/stalled-work.ts'
+import { CONNECTION_METHODS } from '../protocol/connection-wire.ts'
 import { splitAddress } from '../protocol/wire.ts'
 import type { HostEnvironment } from './environment.ts'
+import type { HostedClass } from './hosted-class.ts'
 import { TaskProblems } from './task-problems.ts'
-import { EXCLUSIVE, type Turn } from './turn.ts'
+import { CallTurn, EXCLUSIVE, START, STOP, type Turn } from './turn.ts'
 
 const STUCK_ACTOR = 'stuck-actor'
 const FAILING_ACTOR_START = 'failing-actor-start'
 const FAILING_ALARM = 'failing-alarm'
+
+/** These turns may have no caller that would see their error. */
+const LOGGED_TURNS = ['onAlarm', START, STOP, EXCLUSIVE]
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
@@ -28,25 +33,24 @@ const BACKLOG = { calls: 10, waitMs: 2000 }
 const BACKLOG_REPORT_INTERVAL_MS = 1000
 const OVERLOAD_ADVICE = 'Spread the work over more ids, or move slow work to runInBackground().'
 
-interface QueueingActor {
+interface ObservedActor {
   readonly address: string
-  readonly running: Turn | undefined
-  readonly mailbox: readonly Turn[]
+  readonly type: HostedClass
+  readonly record: { readonly alarmFailures: number }
+  readonly mailbox: { readonly turns: readonly Turn[] }
+  readonly runner: { readonly running: Turn | undefined }
 }
 
-/** A host, as the parts of an activation see it. */
-export interface ReportingHost {
-  readonly environment: HostEnvironment
-  readonly problems: ActorProblems
-}
-
-/** Tells the operator about a host's actors, through the log and through conditions. */
+/**
+ * Tells the operator about a host's actors. The other parts report what has happened, and only this class and its
+ * {@link TaskProblems} decide what is logged, and when a condition is raised.
+ */
 export class ActorProblems {
   readonly tasks: TaskProblems
   readonly #environment: HostEnvironment
   /** By class and kind of problem. */
   readonly #logThrottle = new LogThrottle()
-  readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
+  readonly #backlogReportedAt = new WeakMap<ObservedActor, number>()
   /** By class and hook. */
   readonly #hookFailures = new Map<string, FailureStreak>()
   /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
@@ -59,6 +63,22 @@ export class ActorProblems {
     this.tasks = new TaskProblems(environment)
   }
 
+  /** Called for each turn that has run, once its changes have been kept or undone. */
+  turnEnded({ address, record, type }: ObservedActor, turn: Turn): void {
+    const { hook, isError, outcome } = turn
+    if (turn.name === START) this.started(address, isError ? { error: outcome } : undefined)
+    if (hook !== undefined) this.#hookEnded(type.name, hook, turn)
+    if (!isError) return
+
+    if (turn.firesAlarm) this.#alarmFailed(address, record.alarmFailures, outcome)
+    if (hook !== undefined || LOGGED_TURNS.includes(turn.label)) this.failed(address, hook ?? turn.label, outcome)
+    // The error of a canceled call may only result from the cancellation.
+    else if (turn instanceof CallTurn && !turn.call.isCanceled && !CONNECTION_METHODS.has(turn.name)) {
+      this.#environment.exceptions?.report(`${type.name}.${turn.name}`, outcome)
+    }
+  }
+
+  /** Logs an error that may have no caller to receive it. */
   failed(address: string, what: string, error: unknown): void {
     // Closing a node fails the calls and reads of all running code, which says nothing about that code.
     if (this.#environment.node.closed) return
@@ -75,17 +95,15 @@ export class ActorProblems {
     this.#log('warn', address, work, LOG_INTERVAL_MS, `${work} ${outcome}`)
   }
 
-  /** Reports a mistake in a class's code, once for each `kind`. */
-  warnOnce({ address }: { readonly address: string }, kind: string, message: string): void {
+  /** Reports a mistake in a class's code, once for each `kind`. See `mistakes.ts`. */
+  warnOnce(address: string, message: string, kind = message): void {
     this.#log('warn', address, kind, Number.POSITIVE_INFINITY, message)
   }
 
   /** Reports a class whose starts all fail or, while other ids start, the actors that cannot. */
   started(address: string, failure: { readonly error: unknown } | undefined): void {
-    const {
-      node: { conditions },
-      types,
-    } = this.#environment
+    const { node, types } = this.#environment
+    const { conditions } = node
     const [whole, one] = [`actor class ${splitAddress(address)[0]}`, `actor ${address}`]
 
     if (failure === undefined || isRegisteredError(describeError(failure.error, {}, types))) {
@@ -126,10 +144,12 @@ export class ActorProblems {
   }
 
   /** Reports an actor whose calls keep arriving faster than it finishes them. Called before a turn joins the mailbox. */
-  admitted(actor: QueueingActor, turn: Turn): void {
-    const { address, mailbox, running } = actor
+  admitted(actor: ObservedActor, turn: Turn): void {
+    const mailbox = actor.mailbox.turns
     if (mailbox.length < BACKLOG.calls) return
 
+    const { address, runner, type } = actor
+    const { running } = runner
     const { clock, node } = this.#environment
     const now = clock.now()
     turn.queuedAt = now
@@ -141,7 +161,7 @@ export class ActorProblems {
     this.#backlogReportedAt.set(actor, now)
     node.conditions.report({
       kind: 'backlogged-actor',
-      about: [address, address.slice(0, address.indexOf(':'))],
+      about: [address, type.name],
       subject: address,
       message: `actor ${address} is overloaded`,
       reason: `${mailbox.length} calls are queued, and wait ${Math.round(waitedMs / 1000)} s`,
@@ -150,18 +170,12 @@ export class ActorProblems {
     })
   }
 
-  /** Follows the turn of a connection hook, to report a hook that fails in all actors of its class. */
-  watchHook(address: string, hook: string, turn: Turn): void {
-    turn.addEffect({
-      keep: () => {
-        if (this.#hookFailures.size > 0) this.#hookFailures.get(hookLabel(address, hook))?.end()
-        return false
-      },
-      rollBack: () => this.#hookFailed(hookLabel(address, hook), hook, turn.outcome),
-    })
-  }
+  /** Reports a connection hook that fails in all actors of its class. */
+  #hookEnded(className: string, hook: string, { isError, outcome: error }: Turn): void {
+    if (!isError && this.#hookFailures.size === 0) return
+    const subject = `${className}.${hook}()`
+    if (!isError) return this.#hookFailures.get(subject)?.end()
 
-  #hookFailed(subject: string, hook: string, error: unknown): void {
     const { clock, node, types } = this.#environment
     // Throwing from onConnect() is how an actor turns a client away, so only programming errors count there.
     const isBug = error instanceof TypeError || error instanceof ReferenceError
@@ -173,7 +187,7 @@ export class ActorProblems {
     getOrAdd(this.#hookFailures, subject, create).failed(error, clock.now())
   }
 
-  alarmFailed(address: string, attempt: number, error: unknown): void {
+  #alarmFailed(address: string, attempt: number, error: unknown): void {
     const age = this.#failingFor(address, attempt)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
     this.#environment.node.conditions.report({
@@ -202,25 +216,6 @@ export class ActorProblems {
     })
   }
 
-  alarmPostponed(actor: { readonly address: string }): void {
-    const message = 'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs'
-    this.warnOnce(actor, 'postponed', `${message}. Set the alarm there only if this.alarm is null`)
-  }
-
-  taskPostponed(actor: { readonly address: string }, name: string): void {
-    const message = `onStart() replaced a task ${name} that was due. If it does so at each start, the task never runs`
-    this.warnOnce(
-      actor,
-      `postponed ${name}`,
-      `${message}. Note in the state that it is scheduled, and check that first`,
-    )
-  }
-
-  usedAfterStop(actor: { readonly address: string }): void {
-    const message = 'runExclusive() was called after this instance had stopped or moved, so its function did not run'
-    this.warnOnce(actor, 'stopped', `${message}. Clear timers when this.signal aborts, and use a task for a long delay`)
-  }
-
   alarmRecovered(address: string): void {
     this.#firstFailedAt.delete(address)
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
@@ -235,11 +230,6 @@ export class ActorProblems {
     const message = `${what} may crash its process: its host was lost while it ran, and not for the first time`
     const outlook = `The next attempt is in ${Math.round(delayMs / 1000)} s`
     this.#log('error', address, `crash ${what}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
-  }
-
-  taskIgnored(actor: { readonly address: string }, name: string): void {
-    const message = `a run of task ${name} scheduled its own key after it was replaced or canceled, which has no effect`
-    this.warnOnce(actor, `ignored ${name}`, `${message}. Check signal.aborted first`)
   }
 
   taskUnknown(address: string, name: string, waitedMs = 0): void {
@@ -264,8 +254,4 @@ export class ActorProblems {
     if (!this.#logThrottle.every(intervalMs, clock.now(), key)) return
     logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
   }
-}
-
-function hookLabel(address: string, hook: string): string {
-  return `${splitAddress(address)[0]}.${hook}()`
 }

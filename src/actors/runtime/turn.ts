@@ -8,7 +8,15 @@ import type { IncomingCall } from '../../calls/provider/incoming.ts'
 import { discardResult } from '../../calls/streams/streams.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { BackgroundRun } from '../api/background-run.ts'
-import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError, WAKE_METHOD } from '../protocol/wire.ts'
+import {
+  type CallHeader,
+  DELETE_METHOD,
+  INTERRUPTED,
+  REJECTED,
+  refusalWithError,
+  STOP_METHOD,
+  WAKE_METHOD,
+} from '../protocol/wire.ts'
 import type { CommitWaiter } from '../records/record.ts'
 
 /** The names of the turns for two hooks, and for `runExclusive`. */
@@ -77,6 +85,8 @@ export abstract class Turn implements CommitWaiter {
   deletesActor = false
   /** The turn runs `onAlarm`, so its outcome decides whether the alarm is retried. */
   firesAlarm = false
+  /** The connection hook that the turn runs. */
+  hook: string | undefined
   /** For an exclusive function: the run of a background task that has queued it. */
   queuedBy: BackgroundRun | undefined
   /** The method is known to be slow, and the event loop has not advanced since it started. */
@@ -106,6 +116,11 @@ export abstract class Turn implements CommitWaiter {
 
   get isError(): boolean {
     return this.state === 'failed'
+  }
+
+  /** Whether the turn is a call that stops or deletes the actor. It runs none of the actor's code. */
+  get isStopRequest(): boolean {
+    return this.name === STOP_METHOD || this.name === DELETE_METHOD
   }
 
   finish(isError: boolean, outcome: unknown): void {
@@ -193,6 +208,9 @@ export class LocalTurn extends Turn {
     this.work = work
     this.inContext = inContext
     this.#address = address
+    // Many turns have nobody to await them, as when a timer calls `runExclusive`. Their failures are logged, and an
+    // unhandled rejection would crash each host in turn.
+    this.result.catch(() => {})
   }
 
   get result(): Promise<unknown> {
@@ -200,8 +218,6 @@ export class LocalTurn extends Turn {
   }
 
   abandoned(error?: TsunagiError): void {
-    // A timer that does not await its turn must not crash the process because the actor has moved.
-    this.result.catch(() => {})
     this.#result.reject(error ?? stoppedError(this.#address))
   }
 

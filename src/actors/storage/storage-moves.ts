@@ -93,7 +93,7 @@ export class StorageMoves {
 
     const storageId = record.storageId ?? newStorageId()
     const moved = { ...record, owner: null, storageId }
-    const writes: (Put | Delete)[] = [recordWrite(address, moved, entry?.version)]
+    const writes: (Put | Delete)[] = [recordWrite(address, moved, record.replies, entry?.version)]
     let bytes = 0
     for (const [sourceKey, stored] of page) {
       const key = storagePrefix(storageId) + sourceKey.slice(start.length)

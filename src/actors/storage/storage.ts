@@ -4,21 +4,12 @@ import type { KeyRange } from '../../store/engine/engine.ts'
 import type { StorageBackend } from '../api/actor.ts'
 import { isInRange, rangeAfter, selectRange } from '../api/key-order.ts'
 import { type ActorStorage, StorageSection } from '../api/storage-actor.ts'
-import type { ActorRecord } from '../records/record.ts'
 import { newStorageId, valueBytes } from '../records/record-format.ts'
 import { WriteBuffer } from '../records/write-buffer.ts'
-import type { HostEnvironment } from '../runtime/environment.ts'
-import { stoppedError, type Turn, type TurnEffect } from '../runtime/turn.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { stoppedError, type TurnEffect } from '../runtime/turn.ts'
 
 const FIRST_KEY: KeyRange = { start: '', end: LAST_CHARACTER, reverse: false, limit: 1 }
-
-export interface StorageOwner {
-  readonly address: string
-  readonly isStopped: boolean
-  /** The running turn, if the calling code is a part of it. */
-  readonly turn: Turn | undefined
-  abort(): void
-}
 
 /**
  * The storage of a live actor. A turn's writes are buffered here, and pass to the record when the turn succeeds. They
@@ -27,20 +18,16 @@ export interface StorageOwner {
 export class HostedStorage implements StorageBackend, TurnEffect {
   /** Whether this instance may have emptied the storage. */
   hasDeleted = false
-  readonly #activation: StorageOwner
-  readonly #record: ActorRecord
-  readonly #environment: HostEnvironment
+  readonly #activation: LiveActor
   /** The writes of the running turn. */
   #writes: WriteBuffer | undefined
 
-  constructor(activation: StorageOwner, record: ActorRecord, environment: HostEnvironment) {
+  constructor(activation: LiveActor) {
     this.#activation = activation
-    this.#record = record
-    this.#environment = environment
   }
 
   get types(): StorageBackend['types'] {
-    return this.#environment.types
+    return this.#activation.host.environment.types
   }
 
   /** See {@link StorageSection}. */
@@ -49,7 +36,8 @@ export class HostedStorage implements StorageBackend, TurnEffect {
   }
 
   write(key: string, bytes: Buffer | undefined): void {
-    const { address, isStopped, turn } = this.#activation
+    const { address, isStopped, runner } = this.#activation
+    const turn = runner.current
     if (turn === undefined && isStopped) throw stoppedError(address)
     if (turn === undefined) {
       const message = `the storage of ${address} can change only while a method or a hook runs`
@@ -59,7 +47,7 @@ export class HostedStorage implements StorageBackend, TurnEffect {
     if (!turn.isFinished) turn.rejectIfReadOnly('write to the storage')
 
     const writes = this.#writes ?? new WriteBuffer()
-    const { actorWriteBytes } = this.#environment.limits
+    const { actorWriteBytes } = this.#activation.host.environment.limits
     if (writes.bytesWith(key, bytes) > actorWriteBytes) {
       const message = `${turn.name}() would write more than ${actorWriteBytes} bytes to the storage of ${address}`
       throw new TsunagiError('ERR_LIMIT', `${message} (limits.actorWriteBytes)`)
@@ -72,11 +60,12 @@ export class HostedStorage implements StorageBackend, TurnEffect {
   }
 
   keep(): boolean {
+    const { record } = this.#activation
     const writes = this.#writes as WriteBuffer
     this.#writes = undefined
     // Deletions alone must not create the storage, or an empty actor's record would stop expiring.
-    if (this.#record.storageId === undefined && writes.hasPuts) this.#record.storageId = newStorageId()
-    if (this.#record.storageId !== undefined) this.#record.addWrites(writes)
+    if (record.storageId === undefined && writes.hasPuts) record.storageId = newStorageId()
+    if (record.storageId !== undefined) record.addWrites(writes)
     // Even without storage, only a commit proves that no later instance has written these keys.
     return true
   }
@@ -86,11 +75,11 @@ export class HostedStorage implements StorageBackend, TurnEffect {
   }
 
   async read(key: string): Promise<Buffer | undefined> {
-    const { storageId } = this.#record
+    const { storageId } = this.#activation.record
     const buffer = this.#buffers().findLast(({ values }) => values.has(key))
     if (buffer !== undefined || storageId === undefined) return buffer?.values.get(key)
 
-    const entry = await this.#environment.read(storagePrefix(storageId) + key)
+    const entry = await this.#activation.host.environment.read(storagePrefix(storageId) + key)
     this.#checkOwner()
     return entry && valueBytes(entry)
   }
@@ -101,13 +90,13 @@ export class HostedStorage implements StorageBackend, TurnEffect {
     for (const { values } of this.#buffers()) {
       for (const [key, bytes] of values) if (isInRange(key, range)) found.set(key, bytes)
     }
-    if (this.#record.storageId === undefined) return selectRange(found, range)
+    if (this.#activation.record.storageId === undefined) return selectRange(found, range)
 
-    const prefix = storagePrefix(this.#record.storageId)
+    const prefix = storagePrefix(this.#activation.record.storageId)
     const limit = range.limit + [...found.values()].filter((bytes) => bytes === undefined).length
     let rest: KeyRange = { ...range, start: prefix + range.start, end: prefix + range.end, limit }
     while (rest.limit > 0) {
-      const page = await this.#environment.range(rest)
+      const page = await this.#activation.host.environment.range(rest)
       const last = page.at(-1)
       this.#checkOwner()
       if (last === undefined) break
@@ -123,20 +112,21 @@ export class HostedStorage implements StorageBackend, TurnEffect {
 
   /** Lets the record expire if its last key is gone. No turn may run afterward. Never rejects. */
   async dropIfEmpty(): Promise<void> {
-    const first = (await this.#record.flush()) ? await this.list(FIRST_KEY).catch(() => undefined) : undefined
-    if (first?.length === 0) this.#record.storageId = undefined
+    const { record } = this.#activation
+    const first = (await record.flush()) ? await this.list(FIRST_KEY).catch(() => undefined) : undefined
+    if (first?.length === 0) record.storageId = undefined
   }
 
   /** Oldest first. Only the running turn sees its own writes, because they may be rolled back. */
   #buffers(): WriteBuffer[] {
-    const own = this.#activation.turn === undefined ? undefined : this.#writes
-    return [...this.#record.pendingWrites, own].filter((buffer) => buffer !== undefined)
+    const own = this.#activation.runner.current === undefined ? undefined : this.#writes
+    return [...this.#activation.record.pendingWrites, own].filter((buffer) => buffer !== undefined)
   }
 
   /** Once the lock is lost, a read may return the next instance's keys, which do not match this instance's state. */
   #checkOwner(): void {
-    const { clock, hostLock } = this.#environment
-    const { owner } = this.#record
+    const { clock, hostLock } = this.#activation.host.environment
+    const { owner } = this.#activation.record
     if (owner !== null && hostLock(clock.now()) !== owner) this.#activation.abort()
     if (owner === null || this.#activation.isStopped) throw stoppedError(this.#activation.address)
   }

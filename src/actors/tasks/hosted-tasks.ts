@@ -26,7 +26,6 @@
 import { withoutContext } from '../../base/async-context.ts'
 import { pollingClock, type Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { defaultLimits } from '../../base/limits.ts'
 import { setLatest } from '../../base/maps.ts'
 import { encodeValue } from '../../calls/protocol/wire.ts'
 import type { BackgroundRun } from '../api/background-run.ts'
@@ -41,13 +40,14 @@ import {
   taskId,
 } from '../api/task-format.ts'
 import type { ActorRecord } from '../records/record.ts'
-import type { BackgroundHost } from '../runtime/background.ts'
-import type { HostEnvironment } from '../runtime/environment.ts'
 import type { HostedClass } from '../runtime/hosted-class.ts'
+import type { Host, LiveActor } from '../runtime/live-actor.ts'
+import { MISTAKES } from '../runtime/mistakes.ts'
 import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } from '../runtime/turn.ts'
+import type { HostedStorage } from '../storage/storage.ts'
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
 import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
-import { type Instance, TaskRunner } from './task-runner.ts'
+import { TaskRunner } from './task-runner.ts'
 import { TaskStore } from './task-store.ts'
 import type { TaskStep } from './task-turns.ts'
 import type { WaitingTasks } from './waiting-tasks.ts'
@@ -63,7 +63,7 @@ const MAX_TIMER_MS = 10_000
 const NEVER = Number.POSITIVE_INFINITY
 
 /** The parts of an `ActorHost` that tasks use. */
-export interface TaskHost extends BackgroundHost {
+export interface TaskHost extends Host {
   readonly classes: ReadonlyMap<string, HostedClass>
   readonly taskHandover: TaskHandover
   readonly waitingTasks: WaitingTasks
@@ -88,7 +88,7 @@ interface Pass {
 export class HostedTasks implements TaskBackend {
   readonly definitions = new Map<string, TaskDefinition>()
   readonly guard: CrashGuard
-  readonly #activation: Instance
+  readonly #activation: LiveActor
   readonly #host: TaskHost
   readonly #record: ActorRecord
   readonly #store: TaskStore
@@ -112,13 +112,14 @@ export class HostedTasks implements TaskBackend {
   /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
   #hasFoundStale = false
 
-  constructor(activation: Instance, host: TaskHost, record: ActorRecord) {
+  constructor(activation: LiveActor, host: TaskHost, storage: HostedStorage) {
+    const { record } = activation
     this.#activation = activation
     this.#host = host
     this.#record = record
-    this.#store = new TaskStore(activation, record, host.environment)
-    this.#runner = new TaskRunner(activation, host, record, this.#store, this)
-    const maxSuspects = { [FOREGROUND]: BATCH_TASKS, [BACKGROUND]: slotsOf(host.environment) }
+    this.#store = new TaskStore(activation, storage)
+    this.#runner = new TaskRunner(activation, this.#store, this)
+    const maxSuspects = { [FOREGROUND]: BATCH_TASKS, [BACKGROUND]: host.environment.limits.actorBackgroundTasks }
     this.guard = new CrashGuard(host.environment, activation.fence, record, maxSuspects)
     this.#wakeAt = record.storageId === undefined ? NEVER : undefined
   }
@@ -158,7 +159,9 @@ export class HostedTasks implements TaskBackend {
   schedule({ name, isBackground }: TaskDefinition, key: string, value: unknown, dueAt: number): void {
     const [turn, changes] = this.#joinTurn()
     const id = taskId(name, key)
-    if (turn.queuedBy?.mayChange(this, id) === false) return this.#host.problems.taskIgnored(this.#activation, name)
+    if (turn.queuedBy?.mayChange(this, id) === false) {
+      return this.#host.problems.warnOnce(this.#activation.address, MISTAKES.outdatedSchedule(name))
+    }
     if (turn.deletesActor || this.#activation.isDeleted) throw this.#deletionError()
 
     const data = encodeValue(value, this.#host.environment.types).bytes
@@ -200,7 +203,8 @@ export class HostedTasks implements TaskBackend {
   }
 
   #joinTurn(): [Turn, Map<string, number>] {
-    const { address, isStopped, turn } = this.#activation
+    const { address, isStopped, runner } = this.#activation
+    const turn = runner.current
     if (isStopped) throw stoppedError(address)
     if (turn === undefined) {
       const message = `the tasks of ${address} can change only while a method or a hook runs`
@@ -349,7 +353,7 @@ export class HostedTasks implements TaskBackend {
 
   async #findDueTasks(pass: Pass): Promise<LoadedTask[]> {
     const lookahead = this.#hasFoundStale ? BATCH_TASKS : 1
-    const freeSlots = slotsOf(this.#host.environment) - this.#runner.runs.size
+    const freeSlots = this.#host.environment.limits.actorBackgroundTasks - this.#runner.runs.size
     this.#hasFoundStale = false
 
     // The stored wake time must reflect all changes before this pass.
@@ -402,7 +406,7 @@ export class HostedTasks implements TaskBackend {
       }
 
       if (dueAt <= now && this.#origins?.get(id) === START)
-        this.#host.problems.taskPostponed(this.#activation, splitTaskId(id)[0])
+        this.#host.problems.warnOnce(this.#activation.address, MISTAKES.postponedTask(splitTaskId(id)[0]))
       this.#store.outsideTurn(position, undefined)
       this.#hasFoundStale = true
       this.#requestPass(0)
@@ -484,7 +488,7 @@ export class HostedTasks implements TaskBackend {
   }
 
   #runInBackground(task: LoadedTask): void {
-    if (this.#runner.runs.size >= slotsOf(this.#host.environment)) return
+    if (this.#runner.runs.size >= this.#host.environment.limits.actorBackgroundTasks) return
     if (this.#isHeldBack(task)) this.#requestPass(this.now() + LAZY_PASS_MS)
     else this.#runner.runInBackground(task, () => this.#requestPass(0))
   }
@@ -510,9 +514,4 @@ function earliestAfter({ changedIds, earliest, queues }: Pass): number {
     return next?.dueAt ?? NEVER
   })
   return Math.min(earliest, ...times)
-}
-
-/** The number of background tasks that one actor may run at a time. */
-function slotsOf({ limits }: Pick<HostEnvironment, 'limits'>): number {
-  return limits.actorBackgroundTasks ?? defaultLimits.actorBackgroundTasks
 }

@@ -7,17 +7,11 @@
 import { setLatest } from '../../base/maps.ts'
 import { pickOwner } from '../../store/locks/rendezvous-hash.ts'
 import { splitAddress } from '../protocol/wire.ts'
-import type { ReportingHost } from '../runtime/problems.ts'
+import type { Host } from '../runtime/live-actor.ts'
 
 /** The time between two attempts to move an actor. The other host may be full, or unable to start it. */
 export const HANDOVER_INTERVAL_MS = 5000
 const MAX_REMEMBERED_ATTEMPTS = 10_000
-
-/** The parts of an `ActorHost` that move actors. */
-interface Host extends ReportingHost {
-  release(address: string): Promise<boolean>
-  holdBack(address: string, until: Promise<void>): void
-}
 
 /** Moves a host's actors to hosts that define their due tasks. */
 export class TaskHandover {

@@ -3,30 +3,17 @@ import { restoreValue } from '../../calls/protocol/wire.ts'
 import { BackgroundRun, currentRun, isAbort } from '../api/background-run.ts'
 import type { TaskDefinition } from '../api/task-backend.ts'
 import { type CrashMark, type ListedEntry, type LoadedTask, type Queue, splitTaskId } from '../api/task-format.ts'
-import type { ActorRecord } from '../records/record.ts'
-import { type BackgroundHost, BackgroundWork } from '../runtime/background.ts'
-import type { HostedClass } from '../runtime/hosted-class.ts'
-import type { ActorLifetime } from '../runtime/lifetime.ts'
+import { BackgroundWork } from '../runtime/background.ts'
+import type { Host, LiveActor } from '../runtime/live-actor.ts'
 import type { Turn } from '../runtime/turn.ts'
-import type { HostedStorage, StorageOwner } from '../storage/storage.ts'
 import { type CrashGuard, crashDelayMs, lingeringMark } from './crash-guard.ts'
 import type { TaskStore } from './task-store.ts'
-import { TaskTurns, type TurnQueue } from './task-turns.ts'
+import { TaskTurns } from './task-turns.ts'
 
 const MIN_RETRY_DELAY_MS = 1000
 const MAX_RETRY_DELAY_MS = 60_000
 /** A run that has kept a due task waiting for this long is reported. */
 const BLOCKING_MS = 60_000
-
-/** The parts of an `Activation` that its tasks use. */
-export interface Instance extends StorageOwner, TurnQueue {
-  readonly type: HostedClass
-  readonly fence: number
-  readonly signal: AbortSignal
-  readonly storage: HostedStorage
-  readonly isDeleted: boolean
-  ensureLifetime(): ActorLifetime
-}
 
 /** The parts of `HostedTasks` that its runner uses. */
 interface Scheduler {
@@ -53,19 +40,17 @@ export class TaskRunner {
   /** The background runs, by id. */
   readonly runs = new Map<string, HostedRun>()
   readonly turns: TaskTurns
-  readonly #activation: Instance
-  readonly #host: BackgroundHost
-  readonly #record: ActorRecord
+  readonly #activation: LiveActor
+  readonly #host: Host
   readonly #store: TaskStore
   readonly #scheduler: Scheduler
   /** The task whose turn is running. */
   #inTurn: LoadedTask | undefined
 
-  constructor(activation: Instance, host: BackgroundHost, record: ActorRecord, store: TaskStore, scheduler: Scheduler) {
-    this.turns = new TaskTurns(activation, host.environment.clock)
+  constructor(activation: LiveActor, store: TaskStore, scheduler: Scheduler) {
+    this.turns = new TaskTurns(activation, activation.host.environment.clock)
     this.#activation = activation
-    this.#host = host
-    this.#record = record
+    this.#host = activation.host
     this.#store = store
     this.#scheduler = scheduler
   }
@@ -99,11 +84,10 @@ export class TaskRunner {
     })
     // The task is deleted first, so that it can schedule itself again under the same key.
     this.#store.finish(this.#store.inTurn, task)
-    return this.#call(task, () => this.#activation.signal)
+    return this.#call(task, () => this.#activation.context.ensureLifetime().signal)
   }
 
   runInBackground(task: LoadedTask, onEnd: () => void): void {
-    const activation = this.#activation
     const work = async (signal: AbortSignal): Promise<void> => {
       try {
         await this.#attempt(run, signal)
@@ -113,14 +97,7 @@ export class TaskRunner {
         onEnd()
       }
     }
-    const { controller } = new BackgroundWork(
-      this.#host,
-      activation,
-      activation.ensureLifetime(),
-      work,
-      undefined,
-      true,
-    )
+    const { controller } = new BackgroundWork(this.#activation, work, undefined, true)
     const run = new HostedRun(this.#scheduler, task, controller)
     this.runs.set(task.id, run)
   }
@@ -185,7 +162,7 @@ export class TaskRunner {
       this.#succeeded(task)
     } catch (error) {
       // A retry rewrites the task's data, and many tasks can fail at once.
-      while (counts() && this.#record.isBacklogged) if (!(await this.#record.flush())) return
+      while (counts() && this.#activation.record.isBacklogged) if (!(await this.#activation.record.flush())) return
       if (counts()) this.#failed(task, error)
       else if ((this.#activation.isRunning || run.state === 'detached') && !isAbort(error, signal)) {
         // The task has been replaced or canceled, so no retry will report the error.

@@ -11,11 +11,10 @@ import {
   type StoredTask,
   TASK_SECTION,
 } from '../api/task-format.ts'
-import type { ActorRecord } from '../records/record.ts'
 import { valueBytes } from '../records/record-format.ts'
 import { WriteBuffer } from '../records/write-buffer.ts'
-import type { HostEnvironment } from '../runtime/environment.ts'
-import { HostedStorage, type StorageOwner } from '../storage/storage.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
+import { HostedStorage } from '../storage/storage.ts'
 
 /** An instance remembers this many positions, so that replacing a task seldom leaves a stale entry. */
 const MAX_REMEMBERED_POSITIONS = 1000
@@ -24,39 +23,32 @@ const ENTRY = encodeValue(true).bytes
 /** Without `bytes`, deletes the key. */
 export type Write = (key: string, bytes: Buffer | undefined) => void
 
-interface StoreOwner extends StorageOwner {
-  readonly fence: number
-  readonly storage: HostedStorage
-}
-
 /** Reads and writes the keys in `api/task-format.ts`, for one instance. */
 export class TaskStore {
-  readonly #activation: StoreOwner
-  readonly #record: ActorRecord
-  readonly #environment: HostEnvironment
+  readonly #activation: LiveActor
+  readonly #storage: HostedStorage
   /** A view that never includes the writes of the running turn, which may be rolled back. */
   readonly #kept: HostedStorage
   /** By id. A wrong position is harmless, because it is deleted only along with its task. */
   readonly #positions = new Map<string, string>()
   #count = 0
 
-  constructor(activation: StoreOwner, record: ActorRecord, environment: HostEnvironment) {
+  constructor(activation: LiveActor, storage: HostedStorage) {
     this.#activation = activation
-    this.#record = record
-    this.#environment = environment
-    this.#kept = new HostedStorage(activation, record, environment)
+    this.#storage = storage
+    this.#kept = new HostedStorage(activation)
   }
 
   /** Writes as a part of the running turn. @throws TsunagiError `ERR_LIMIT` */
-  readonly inTurn: Write = (key, bytes) => this.#activation.storage.write(key, bytes)
+  readonly inTurn: Write = (key, bytes) => this.#storage.write(key, bytes)
 
   /** Writes with the next commit, whatever becomes of the running turn. That turn's own writes come later, and win. */
   readonly outsideTurn: Write = (key, bytes) => {
     const writes = new WriteBuffer()
     writes.set(key, bytes)
-    this.#activation.storage.hasDeleted = true
-    this.#record.addWrites(writes)
-    this.#record.save()
+    this.#storage.hasDeleted = true
+    this.#activation.record.addWrites(writes)
+    this.#activation.record.save()
   }
 
   /** If a write throws, the task is unchanged, and at most a stale entry is added. */
@@ -112,7 +104,7 @@ export class TaskStore {
   }
 
   async readWakeTime(): Promise<unknown> {
-    const entry = await this.#environment.read(TASKS_PREFIX + this.#activation.address)
+    const entry = await this.#activation.host.environment.read(TASKS_PREFIX + this.#activation.address)
     return entry === undefined ? null : decodeValue(valueBytes(entry))
   }
 }

@@ -1,5 +1,6 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
+import type { LiveActor } from '../runtime/live-actor.ts'
 import { EXCLUSIVE, LocalTurn, TaskTurn, type Turn } from '../runtime/turn.ts'
 
 /** After this long, a series ends, so that the next pass can start background tasks. */
@@ -7,17 +8,7 @@ const MAX_SERIES_MS = 250
 /** The same limit while other turns wait. */
 const MAX_CONTENDED_SERIES_MS = 25
 
-/** The parts of an `Activation` that queue turns. */
-export interface TurnQueue {
-  readonly address: string
-  /** False once the actor has begun to stop. */
-  readonly isRunning: boolean
-  readonly running: Turn | undefined
-  readonly mailbox: readonly Turn[]
-  removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[]
-  enqueue(turn: Turn): void
-  runNext(turns: readonly Turn[]): void
-}
+type TurnQueue = Pick<LiveActor, 'address' | 'isRunning' | 'mailbox' | 'runner'>
 
 /** One foreground task in a series. */
 export interface TaskStep {
@@ -32,18 +23,18 @@ export interface TaskStep {
  * series, ahead of the mailbox. After each series, the mailbox has priority for as long as the series has taken.
  */
 export class TaskTurns {
-  readonly #queue: TurnQueue
+  readonly #activation: TurnQueue
   readonly #clock: Clock
   #yieldsUntil = Number.NEGATIVE_INFINITY
 
-  constructor(queue: TurnQueue, clock: Clock) {
-    this.#queue = queue
+  constructor(activation: TurnQueue, clock: Clock) {
+    this.#activation = activation
     this.#clock = clock
   }
 
   /** Runs as many steps as fit in a series. Resolves when the last turn has ended, without waiting for its commit. */
   runSeries(steps: readonly TaskStep[]): Promise<void> {
-    const [queue, clock] = [this.#queue, this.#clock]
+    const [activation, clock] = [this.#activation, this.#clock]
     const rest = [...steps]
     let startedAt: number | undefined
     let timer: Timer | undefined
@@ -51,22 +42,22 @@ export class TaskTurns {
     return new Promise((resolve) => {
       const nextTurn = (): Turn | undefined => {
         const elapsed = startedAt === undefined ? 0 : clock.now() - startedAt
-        const hasTime = elapsed < (queue.mailbox.length > 0 ? MAX_CONTENDED_SERIES_MS : MAX_SERIES_MS)
+        const hasTime = elapsed < (activation.mailbox.turns.length > 0 ? MAX_CONTENDED_SERIES_MS : MAX_SERIES_MS)
         while (rest[0]?.isSkipped()) rest.shift()
-        const step = hasTime && queue.isRunning ? rest.shift() : undefined
+        const step = hasTime && activation.isRunning ? rest.shift() : undefined
         if (step === undefined) {
           if (startedAt !== undefined) this.#yieldsUntil = clock.now() + elapsed
           return void resolve()
         }
 
-        const turn: TaskTurn = new TaskTurn(step.label, queue.address, () => {
+        const turn: TaskTurn = new TaskTurn(step.label, activation.address, () => {
           timer?.cancel()
           startedAt ??= clock.now()
           turn.addEffect({ ended: continueSeries })
           return step.isSkipped() ? undefined : step.run(turn)
         })
         turn.result.catch(() => {
-          if (queue.isRunning && turn.isFinished) return
+          if (activation.isRunning && turn.isFinished) return
           timer?.cancel()
           resolve()
         })
@@ -82,7 +73,7 @@ export class TaskTurns {
       const delay = this.#yieldsUntil - clock.now()
       if (delay <= 0) return this.#runAhead(first)
       timer = withoutContext(() => clock.after(delay, () => this.#promote(first)))
-      queue.enqueue(first)
+      activation.runner.enqueue(first)
     })
   }
 
@@ -91,26 +82,26 @@ export class TaskTurns {
    * `setAlarm` queue such a function, and return nothing to wait for.
    */
   afterExclusiveTurns(): Promise<unknown> | undefined {
-    const { address, mailbox, running } = this.#queue
-    if (running?.name !== EXCLUSIVE && !mailbox.some(({ name }) => name === EXCLUSIVE)) return undefined
+    const { address, mailbox, runner } = this.#activation
+    if (runner.running?.name !== EXCLUSIVE && !mailbox.turns.some(({ name }) => name === EXCLUSIVE)) return undefined
 
     const turn = new TaskTurn('(tasks)', address, () => {})
-    this.#queue.enqueue(turn)
+    runner.enqueue(turn)
     return turn.result.catch(() => {})
   }
 
   #promote(turn: Turn): void {
-    const { isRunning, mailbox } = this.#queue
-    if (!isRunning || mailbox.indexOf(turn) <= 0) return
-    this.#queue.removeQueued((each) => each === turn)
+    const { isRunning, mailbox } = this.#activation
+    if (!isRunning || mailbox.turns.indexOf(turn) <= 0) return
+    mailbox.remove((each) => each === turn)
     this.#runAhead(turn)
   }
 
   /** Hooks that lead the mailbox, such as `onReattach`, keep their place. */
   #runAhead(turn: Turn): void {
-    const { mailbox } = this.#queue
-    const end = mailbox.findIndex((each) => !(each instanceof LocalTurn) || each.name === EXCLUSIVE)
-    const hooks = end === 0 ? [] : this.#queue.removeQueued((_, index) => end === -1 || index < end)
-    this.#queue.runNext([...hooks, turn])
+    const { mailbox, runner } = this.#activation
+    const end = mailbox.turns.findIndex((each) => !(each instanceof LocalTurn) || each.name === EXCLUSIVE)
+    const hooks = end === 0 ? [] : mailbox.remove((_, index) => end === -1 || index < end)
+    runner.runNext([...hooks, turn])
   }
 }

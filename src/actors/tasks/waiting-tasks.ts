@@ -10,7 +10,7 @@
 // any version, tries at once.
 import { getOrAdd } from '../../base/maps.ts'
 import { splitAddress } from '../protocol/wire.ts'
-import type { ReportingHost } from '../runtime/problems.ts'
+import type { Host } from '../runtime/live-actor.ts'
 
 const MIN_RETRY_DELAY_MS = 60_000
 const MAX_RETRY_DELAY_MS = 3_600_000
@@ -36,11 +36,6 @@ interface WaitingActor {
   /** When it started waiting, on the monotonic clock. */
   readonly since: number
   readonly isScout: boolean
-}
-
-/** The part of an `ActorHost` that waiting tasks use. */
-interface Host extends ReportingHost {
-  isRunning(address: string): boolean
 }
 
 interface WaitingClass {

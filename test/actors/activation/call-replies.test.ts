@@ -1,67 +1,71 @@
-import { expect, it, vi } from 'vitest'
-import { dropReplies, mustRun, saveReply } from '../../../src/actors/activation/call-replies.ts'
-import { AGAIN, REPEATED } from '../../../src/actors/protocol/wire.ts'
-import { CallTurn } from '../../../src/actors/runtime/turn.ts'
+import { expect, it } from 'vitest'
+import { REPEATED } from '../../../src/actors/protocol/wire.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { ADDRESS, answersOf, type Body, fail, startLoneHost } from '../lone-host.ts'
 
-function setUp(callFields: object = {}, flags = 0) {
-  const [check, skip, store, add, storesLargeReply] = [vi.fn(), vi.fn(), vi.fn(), vi.fn(), vi.fn()]
-  const replies = { check, skip, store, add, storesLargeReply, acknowledge() {}, needsReceipt: () => false }
-  const record = { replies, save: vi.fn(), afterCommit: vi.fn() }
-  const actor = { record, type: { methods: new Set(['add']) }, host: { environment: { wallClock: () => 0 } } }
-  const call = { method: 'add', isAbandoned: () => false, refuse: vi.fn(), reply: vi.fn(), ...callFields }
-  return { actor, call, record, replies, turn: new CallTurn(call as never, { flags } as never, undefined as never) }
-}
+const read: Body = () => 'read'
+const write: Body = ({ state }) => state.items.push('item')
 
 it.for([
-  ['lets later calls pass if its caller has given up', true, 1],
-  ['keeps its place if it will be sent again', false, 0],
-] as const)('an abandoned call does not run, and %s', ([, isWithdrawn, skips]) => {
-  const { actor, call, replies, turn } = setUp({ isAbandoned: () => true, isWithdrawn })
-  replies.check.mockReturnValue('run')
-  expect([mustRun(actor as never, turn), call.refuse.mock.calls, replies.skip.mock.calls.length]).toEqual([
-    false,
-    [[AGAIN]],
-    skips,
-  ])
+  ['lets later calls pass if its caller has given up', true, 'ran'],
+  ['keeps its place if it will be sent again', false, 'again'],
+] as const)('an abandoned call does not run, and %s', async ([, isWithdrawn, answer]) => {
+  const { occupy, send } = startLoneHost()
+  const finish = await occupy()
+  const abandoned = Object.assign(send(undefined, { previous: 1 }), { isCanceled: true, isWithdrawn })
+  const next = send(undefined, { previous: 2 })
+  await finish()
+  expect(answersOf([abandoned, next])).toEqual(['again', answer])
 })
 
-it('a call that has run gets its earlier reply, once that reply is committed', () => {
-  const { actor, call, record, replies, turn } = setUp()
-  replies.check.mockReturnValue([1, false, 'earlier'])
-  replies.store.mockReturnValue(true)
-  expect([mustRun(actor as never, turn), turn.outcome, call.reply.mock.calls]).toEqual([false, 'earlier', []])
-  expect(record.save).toHaveBeenCalledBefore(record.afterCommit)
+it('a call that has run gets its earlier reply, once that reply is committed', async () => {
+  const { call, holdCommits, send, settle } = startLoneHost()
+  await call(() => 'earlier')
+  const commit = holdCommits()
+  const repeated = send(() => 'later', { number: 1 })
+  await settle()
+  expect(repeated.answer).toBe('pending')
+
+  await commit()
+  expect(repeated.answer).toBe('earlier')
 })
 
 it.for([
-  ['not stored for a read', false, 0, false],
-  ['stored for a change', true, 0, true],
-  ['stored for a repeated read', false, REPEATED, true],
-] as const)('a reply is %s', ([, isChange, flags, isStored]) => {
-  const { actor, record, replies, turn } = setUp({}, flags)
-  turn.finish(false, 'result')
-  saveReply(actor as never, turn, isChange)
-  expect(replies.add).toHaveBeenCalledExactlyOnceWith(turn.header, false, 'result', isStored, 0)
-  expect(record.save).toHaveBeenCalledTimes(isStored ? 1 : 0)
-})
-
-it.for([true, false])("a canceled call's outcome is kept for another attempt unless it is an error: %s", (isError) => {
-  const { actor, replies, turn } = setUp({ isCanceled: true })
-  turn.finish(isError, 'outcome')
-  expect([saveReply(actor as never, turn, false), replies.add.mock.calls.length]).toEqual([!isError, isError ? 0 : 1])
+  ['not stored for a read', read, 0, 'ran again'],
+  ['stored for a change', write, 0, 1],
+  ['stored for a repeated read', read, REPEATED, 'read'],
+] as const)('a reply is %s', async ([, body, flags, answer]) => {
+  const { call, store } = startLoneHost()
+  await call(body, { flags })
+  expect(await startLoneHost({ store }).call(() => 'ran again', { number: 1 })).toBe(answer)
 })
 
 it.for([
-  [true, true, false, 1],
-  [false, true, false, 0],
-  [true, false, false, 0],
-  [true, true, true, 0],
-] as const)(
-  'a receipt causes a commit only if a running actor drops its large reply: %j',
-  ([isRunning, before, after, saves]) => {
-    const { actor, record, replies } = setUp()
-    replies.storesLargeReply.mockReturnValueOnce(before).mockReturnValueOnce(after)
-    dropReplies({ ...actor, isRunning } as never, 1, 1)
-    expect(record.save).toHaveBeenCalledTimes(saves)
-  },
-)
+  ['keeps its result', read, 'read'],
+  ['does not keep its error', fail, 'ran again'],
+] as const)('a call that is canceled while it runs %s for another attempt', async ([, body, answer]) => {
+  const { call, send, settle } = startLoneHost()
+  const { promise, resolve } = deferred()
+  const canceled = send((self) => promise.then(() => body(self)))
+  await settle()
+  canceled.isCanceled = true
+  resolve()
+  expect(await call(() => 'ran again', { number: 1 })).toBe(answer)
+})
+
+it.for([
+  ['drops a large reply', 5000, 2, 1],
+  ['drops a small reply', 10, 2, 0],
+  ['leaves a large reply', 5000, 1, 0],
+] as const)('the commits for a receipt that %s', async ([, length, oldest, commits]) => {
+  const { call, countCommits, host } = startLoneHost()
+  await call((self) => write(self) && 'x'.repeat(length))
+  expect(await countCommits(() => host.find(ADDRESS)?.acknowledge(1, oldest))).toBe(commits)
+})
+
+it('a receipt causes no commit while the actor stops', async () => {
+  const { call, countCommits, host } = startLoneHost({ onStop: () => deferred().promise })
+  await call((self) => write(self) && 'x'.repeat(5000))
+  void host.release(ADDRESS)
+  expect(await countCommits(() => host.find(ADDRESS)?.acknowledge(1, 2))).toBe(0)
+})

@@ -1,112 +1,108 @@
-import { describe, expect, it, vi } from 'vitest'
-import { ActorState } from '../../../src/actors/activation/state.ts'
+import { describe, expect, it } from 'vitest'
+import { STOP_METHOD } from '../../../src/actors/protocol/wire.ts'
+import { recordWrite } from '../../../src/actors/records/record-format.ts'
 import { snapshotState } from '../../../src/actors/records/snapshot.ts'
-import type { HostedActor, HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
-import type { ReportingHost } from '../../../src/actors/runtime/problems.ts'
+import { ADDRESS, type Body, fail, type Self, type Setup, startLoneHost } from '../lone-host.ts'
 
-interface State {
-  text: string
-  items: string[]
+type State = Self['state']
+
+/** Starts a host whose actor has been stored by a class with only the `text` field. */
+function withStoredText(text: string, setup: Setup = {}) {
+  const { store } = startLoneHost()
+  const fields = { owner: null, alarm: null, alarmFailures: 0, storageId: undefined }
+  store.apply([recordWrite(ADDRESS, { ...fields, state: snapshotState({ text }) }, [])])
+  return startLoneHost({ store, ...setup })
 }
 
-function actorState(stored?: Partial<State>, migrate?: (state: State) => unknown) {
-  const problems = { failed: vi.fn(), warnOnce: vi.fn() }
-  const host = { environment: { limits: { actorStateBytes: 200 } }, problems } as unknown as ReportingHost
-  const type = {
-    name: 'Room',
-    Class: class {},
-    migrate,
-    takeSample: (now: number) => now > 0,
-  } as unknown as HostedClass
-  const actor: { state: State } = { state: { text: '', items: [] } }
-  const owner = { address: 'Room:a', id: 'a', type, stop: () => {} }
-  const state = new ActorState(host, owner, actor as unknown as HostedActor, stored && snapshotState(stored))
+const setText =
+  (text: unknown): Body =>
+  ({ state }) =>
+    void Object.assign(state, { text })
 
-  /** Ends a successful turn, and returns whether it has to be committed. */
-  const endTurn = (): boolean => {
-    const snapshot = state.encode('send', false)
-    state.keep()
-    return snapshot !== undefined
-  }
-  return { actor, endTurn, problems, state }
+/** Returns a list that a failed turn has put into the state. */
+async function rolledBackList(call: (body: Body) => Promise<unknown>): Promise<string[]> {
+  const items = ['rolled back']
+  await call(({ state }) => {
+    state.items = items
+    fail()
+  })
+  return items
 }
 
 describe('a loaded state', () => {
-  it('gains the new defaults, without a commit', () => {
-    const { actor, endTurn } = actorState({ text: 'stored' })
-    expect([actor.state, endTurn()]).toEqual([{ text: 'stored', items: [] }, false])
+  it('gains the new defaults, without a commit after the claim', async () => {
+    const { call, traffic } = withStoredText('stored')
+    expect([await call(({ state }) => state), traffic.commits]).toEqual([{ text: 'stored', items: [] }, 1])
   })
 
   it.for([
-    ['commits a change', 'migrated', true],
-    ['commits no unchanged state', 'stored', false],
-  ] as const)('is migrated, after which the first turn %s', ([, text, isCommitted]) => {
-    const { endTurn } = actorState({ text: 'stored' }, (state) => ({ ...state, text }))
-    expect([endTurn(), endTurn()]).toEqual([isCommitted, false])
+    ['commits a change once', 'migrated', 2],
+    ['commits no unchanged state', 'stored', 1],
+  ] as const)('is migrated, and the actor then %s', async ([, text, commits]) => {
+    const { call, traffic } = withStoredText('stored', { migrate: (state: State) => ({ ...state, text }) })
+    await call()
+    await call()
+    expect(traffic.commits).toBe(commits)
   })
 
-  it('may shrink, but not grow, while it is over a lowered limit', () => {
-    const { actor, endTurn, problems } = actorState({ text: 'x'.repeat(500) })
-    actor.state.text = 'x'.repeat(400)
-    expect(endTurn()).toBe(true)
-    actor.state.text = 'x'.repeat(401)
-    expect(endTurn).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
-    expect(problems.failed).toHaveBeenCalledOnce()
+  it('fails the start if its migration returns a promise', async () => {
+    const { call, logged } = withStoredText('stored', { migrate: async (state: State) => state })
+    expect(await call()).not.toBe('ran')
+    expect(logged).toEqual([expect.stringContaining('migrate.Room')])
+  })
+
+  it('may shrink, but not grow, while it is over a lowered limit', async () => {
+    const { call, logged } = withStoredText('x'.repeat(500), { limits: { actorStateBytes: 200 } })
+    expect(await call(setText('x'.repeat(400)))).toBeUndefined()
+    expect(await call(setText('x'.repeat(401)))).toBe('ERR_LIMIT')
+    expect(logged).toEqual([expect.stringContaining('limits.actorStateBytes')])
   })
 })
 
-describe('a rollback', () => {
-  it('returns to the last successful turn each time, even from a state that cannot be stored', () => {
-    const { actor, endTurn, state } = actorState()
-    for (const text of ['first', 'second']) {
-      actor.state.text = text
-      endTurn()
-      Object.assign(actor.state, { text: () => {} })
-      state.rollBack()
-      expect([actor.state.text, endTurn()]).toEqual([text, false])
-    }
+it('a rollback returns to the last successful turn each time, even from a state that cannot be stored', async () => {
+  const { call } = startLoneHost()
+  for (const text of ['first', 'second']) {
+    await call(setText(text))
+    await call(setText(() => {}))
+    expect(await call(({ state }) => state.text)).toBe(text)
+  }
+})
+
+describe('a write to an object that a rollback has removed', () => {
+  it('fails its turn, but no later one', async () => {
+    const { call } = startLoneHost()
+    const items = await rolledBackList(call)
+    expect(await call(() => items.push('lost'))).toBe('ERR_ACTOR_STATE')
+    expect(await call(({ state }) => state.items.push('kept'))).toBe(1)
   })
 
-  it('fails a later turn that writes to an object that it has removed, but only that turn', () => {
-    const { actor, endTurn, state } = actorState()
-    const items = ['failed']
-    actor.state.items = items
-    state.rollBack()
+  it('is reported between turns', async () => {
+    const { call, logged } = startLoneHost()
+    const items = await rolledBackList(call)
     items.push('lost')
-    expect(endTurn).toThrow(expect.objectContaining({ code: 'ERR_ACTOR_STATE' }))
+    expect([await call(), logged]).toEqual(['ran', [expect.stringContaining('an old copy of this.state.items')]])
+  })
 
-    state.rollBack()
-    actor.state.items.push('kept')
-    expect([endTurn(), actor.state.items]).toEqual([true, ['kept']])
+  it('is harmless in a turn that fails', async () => {
+    const { call, logged } = startLoneHost()
+    const items = await rolledBackList(call)
+    await call(() => items.push('lost') && fail())
+    expect([await call(), logged]).toEqual(['ran', []])
   })
 })
 
-it('rejects a migration that returns a promise', () => {
-  expect(() => actorState({ text: 'stored' }, async (state) => state)).toThrow(/migrate\.Room/)
-})
+it.for(['a sampled turn', 'the stop'])('a change outside a turn is found only by %s', async (finder) => {
+  let state: State | undefined
+  const { call, deliver, logged, pass, send } = startLoneHost({ onStart: (self) => (state = self.state) })
+  // A class checks its first hundred turns, and then one each second.
+  for (let i = 0; i < 110; i++) send()
+  await call()
+  state?.items.push('unnoticed')
+  await call()
+  expect(logged).toEqual([])
 
-it('looks for a change outside a turn only in sampled checks, and in the last one', () => {
-  const { actor, problems, state } = actorState()
-  state.checkBetweenTurns(1, false)
-  actor.state.text = 'changed'
-  state.checkBetweenTurns(0, false)
-  expect(problems.warnOnce.mock.calls).toEqual([])
-
-  state.checkBetweenTurns(1, false)
-  state.checkBetweenTurns(0, true)
-  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(['outside', 'outside'])
-})
-
-it.for([
-  ['is reported between turns', false, true],
-  ['is harmless in a turn that fails', true, false],
-] as const)('a write to an object that a rollback has removed %s', ([, fails, isReported]) => {
-  const { actor, problems, state } = actorState()
-  const items = ['rolled back']
-  actor.state.items = items
-  state.rollBack()
-  items.push('lost')
-  if (fails) state.rollBack()
-  state.checkBetweenTurns(0, false)
-  expect(problems.warnOnce.mock.calls.map(([, kind]) => kind)).toEqual(isReported ? ['replaced'] : [])
+  state?.items.push('noticed')
+  if (finder === 'the stop') deliver(STOP_METHOD)
+  else await pass(2000).then(() => call())
+  expect(logged).toEqual([expect.stringContaining('its state changed outside a turn')])
 })

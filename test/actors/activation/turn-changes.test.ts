@@ -1,67 +1,96 @@
-import { expect, it, vi } from 'vitest'
-import { keepChanges, rollBack } from '../../../src/actors/activation/turn-changes.ts'
-import { EXCLUSIVE, LocalTurn } from '../../../src/actors/runtime/turn.ts'
+import { describe, expect, it } from 'vitest'
+import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
+import { recordWrite } from '../../../src/actors/records/record-format.ts'
+import { currentTurn } from '../../../src/actors/runtime/turn.ts'
+import { ADDRESS, type Body, EPOCH_MS, fail, type Setup, startLoneHost } from '../lone-host.ts'
+import { ModelStore } from '../simulation/model-store.ts'
 
-/** An actor whose alarm has both failed and crashed a host, and a turn that is about to end. */
-function setUp(turnFields: Partial<LocalTurn> = {}) {
-  const writes = { save: vi.fn(), clear: vi.fn() }
-  const record = { ...writes, alarm: 100, alarmFailures: 2, alarmCrashes: 'crashed', state: 'old' }
-  const state = { encode: vi.fn(), keep: vi.fn(), rollBack: vi.fn() }
-  const problems = { alarmRecovered: vi.fn(), alarmFailed: vi.fn(), failed: vi.fn() }
-  const actor = { type: {}, host: { problems }, record, state, alarm: 100 as number | null, isDeleted: false }
-  const turn = Object.assign(new LocalTurn(EXCLUSIVE, 'Cart:1', () => {}), turnFields)
-  const [keep, undo] = [(): boolean => keepChanges(actor as never, turn), (): void => rollBack(actor as never, turn)]
-  return { actor, keep, problems, record, state, turn, undo }
+const CRASHES = [1, 0] as const
+
+/** A stopped actor whose due alarm has failed twice, and has crashed a host. */
+function troubledAlarm(setup: Setup = {}) {
+  const store = new ModelStore(() => {})
+  const history = { alarm: EPOCH_MS, alarmFailures: 2, alarmCrashes: CRASHES }
+  const fields = { owner: null, state: undefined, storageId: undefined, ...history }
+  store.apply([recordWrite(ADDRESS, fields, [])])
+  const host = startLoneHost({ store, ...setup })
+  const fire = (): Promise<void> => {
+    host.deliver(WAKE_METHOD)
+    return host.settle()
+  }
+  return { ...host, fire }
 }
 
-it.for([
-  ['nothing', {}, 0],
-  ['a fired alarm', { firesAlarm: true }, 1],
-  ['a write to storage', { effects: [{ keep: (): boolean => true }] }, 1],
-  ['an effect without writes', { effects: [{ keep: (): boolean => false }] }, 0],
-] as const)('a turn that leaves the state alone commits only for a reason: %s', ([, fields, saves]) => {
-  const { keep, record } = setUp(fields as never)
-  expect([keep(), record.save.mock.calls.length]).toEqual([saves === 1, saves])
+it.for<[string, Body, number]>([
+  ['does nothing', () => {}, 0],
+  ['writes to the storage', ({ storage }) => storage.put('key', 1), 1],
+  ['starts background work', (self) => void self.runInBackground(() => {}), 0],
+])('the commits for a turn that leaves the state alone, and %s', async ([, body, commits]) => {
+  const { call, countCommits } = startLoneHost()
+  await call()
+  expect(await countCommits(() => call(body))).toBe(commits)
 })
 
-it.for([
-  ['changes only the state', false, 100, 2, 'crashed'],
-  ['moves the alarm', false, 200, 0, 'crashed'],
-  ['deletes the alarm', false, null, 0, undefined],
-  ['fires the alarm', true, 100, 0, undefined],
-] as const)("an alarm's history after a turn that %s", ([, firesAlarm, alarm, alarmFailures, alarmCrashes]) => {
-  const { actor, keep, record, state } = setUp({ firesAlarm })
-  state.encode.mockReturnValue('new')
-  actor.alarm = alarm
-  keep()
-  expect(record).toMatchObject({ state: 'new', alarm, alarmFailures, alarmCrashes })
-})
-
-it('a deletion clears the alarm, and later turns store nothing', () => {
-  const { actor, keep, record, state } = setUp({ deletesActor: true })
-  expect([keep(), keep(), record.clear.mock.calls.length, state.encode.mock.calls]).toEqual([true, false, 1, []])
-  expect([record.alarm, actor.state]).toEqual([null, undefined])
-})
-
-it('a state that cannot be encoded fails the turn before any effect is kept', () => {
-  const effect = { keep: vi.fn() }
-  const { keep, state, turn } = setUp({ effects: [effect] })
-  state.encode.mockImplementation(() => {
-    throw new Error('cannot be encoded')
+describe("an alarm's history", () => {
+  it.for<[string, Body, object]>([
+    ['changes only the state', ({ state }) => state.items.push('a'), { alarmFailures: 2, alarmCrashes: CRASHES }],
+    ['moves the alarm', (self) => self.setAlarm(EPOCH_MS + 1), { alarmFailures: 0, alarmCrashes: CRASHES }],
+    ['cancels the alarm', (self) => self.setAlarm(null), { alarm: null, alarmFailures: 0, alarmCrashes: undefined }],
+  ])('after a turn that %s', async ([, body, history]) => {
+    const { call, record } = troubledAlarm()
+    await call(body)
+    expect(record()).toMatchObject(history)
   })
-  expect([keep(), turn.isError, effect.keep.mock.calls]).toEqual([false, true, []])
+
+  it('ends when the alarm fires, even if it is set for the same time again', async () => {
+    const { fire, record } = troubledAlarm({ onAlarm: (self) => self.setAlarm(EPOCH_MS) })
+    await fire()
+    expect(record()).toMatchObject({ alarm: EPOCH_MS, alarmFailures: 0, alarmCrashes: undefined })
+  })
+
+  it('gains a failure, and loses its crashes, when the alarm throws', async () => {
+    const { fire, record } = troubledAlarm({ onAlarm: fail })
+    await fire()
+    expect(record()).toMatchObject({ alarm: EPOCH_MS, alarmFailures: 3, alarmCrashes: undefined })
+  })
 })
 
-it('a rollback undoes the effects in reverse order, the alarm and the state', () => {
+it('a deletion clears the alarm, and `onStop` then stores nothing', async () => {
+  const { call, record } = troubledAlarm({ onStop: (self) => self.setAlarm(EPOCH_MS + 1) })
+  await call(({ state }) => state.items.push('a'))
+  await call((self) => self.deleteSelf())
+  expect(record()).toMatchObject({ owner: null, alarm: null, state: undefined })
+})
+
+it("a state that cannot be encoded fails the turn, and discards the turn's writes", async () => {
+  const { call } = startLoneHost()
+  const answer = await call(({ state, storage }) => {
+    storage.put('key', 1)
+    Object.assign(state, { text: () => {} })
+  })
+  expect([answer, await call(({ storage }) => storage.get('key'))]).toEqual(['ERR_ENCODE', undefined])
+})
+
+it('a failed turn undoes its changes to the alarm, the state and the storage, without a commit', async () => {
+  const { call, countCommits } = troubledAlarm()
+  await call()
+  const change: Body = (self) => {
+    self.setAlarm(EPOCH_MS + 1)
+    self.state.text = 'changed'
+    self.storage.put('key', 1)
+    fail()
+  }
+  expect(await countCommits(() => call(change))).toBe(0)
+
+  const seen = await call(async ({ alarm, state, storage }) => [alarm, state.text, await storage.get('key')])
+  expect(seen).toEqual([EPOCH_MS, '', undefined])
+})
+
+it("a failed turn's effects are undone in reverse order", async () => {
   const undone: number[] = []
-  const { actor, record, state, undo } = setUp({ effects: [1, 2].map((i) => ({ rollBack: () => undone.push(i) })) })
-  actor.alarm = 200
-  undo()
-  expect([undone, actor.alarm, state.rollBack.mock.calls.length, record.save.mock.calls]).toEqual([[2, 1], 100, 1, []])
-})
-
-it('an alarm that throws is stored as a failure, and no longer as a crash', () => {
-  const { record, undo } = setUp({ firesAlarm: true })
-  undo()
-  expect([record.alarmFailures, record.alarmCrashes, record.save.mock.calls.length]).toEqual([3, undefined, 1])
+  await startLoneHost().call(() => {
+    for (const effect of [1, 2]) currentTurn()?.addEffect({ rollBack: () => undone.push(effect) })
+    fail()
+  })
+  expect(undone).toEqual([2, 1])
 })

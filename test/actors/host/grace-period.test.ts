@@ -1,57 +1,56 @@
 import { expect, it } from 'vitest'
-import { GracePeriod } from '../../../src/actors/host/grace-period.ts'
-import type { BackgroundWork } from '../../../src/actors/runtime/background.ts'
-import type { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
-import type { Turn } from '../../../src/actors/runtime/turn.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { ADDRESS, startLoneHost } from '../lone-host.ts'
 
-const newTurn = () => ({}) as Turn
-const workOf = (gracePeriod: number) => ({ owner: { type: { gracePeriod } } }) as BackgroundWork
+const GRACE_MS = 1000
 
-function busyActor() {
-  const type = { gracePeriod: 1000 } as HostedClass
-  return { type, isStopped: false, running: newTurn() as Turn | undefined, mailbox: [] as Turn[] }
+/** The last host of its class, with an actor that is running a method. */
+async function busyHost() {
+  const lone = startLoneHost({ gracePeriod: GRACE_MS, isLastHost: true })
+  await lone.pass(5000)
+  const finish = await lone.occupy()
+  const { departure } = lone.host
+  return { ...lone, finish, isOver: () => !departure.has('background'), leave: () => departure.advance('grace') }
 }
 
-it('lasts for the turns that were running or queued at its start, but not for later ones', () => {
-  const actor = { ...busyActor(), mailbox: [newTurn()] }
-  const grace = new GracePeriod(new FakeClock(), new Set(), [actor])
-  actor.mailbox.push(newTurn())
-  actor.running = actor.mailbox.shift()
-  expect(grace.isOver).toBe(false)
+it('lasts for the turns that were running or queued at its start, but not for later ones', async () => {
+  const { finish, isOver, leave, occupy } = await busyHost()
+  const finishQueued = await occupy()
+  leave()
+  await occupy()
+  await finish()
+  expect(isOver()).toBe(false)
 
-  actor.running = actor.mailbox.shift()
-  expect(grace.isOver).toBe(true)
+  await finishQueued()
+  expect(isOver()).toBe(true)
 })
 
-it('lasts for an included turn, unless its actor has stopped', () => {
-  const actor = busyActor()
-  const grace = new GracePeriod(new FakeClock(), new Set(), [])
-  grace.include(actor, actor.running as Turn)
-  expect(grace.isOver).toBe(false)
-
-  actor.isStopped = true
-  expect(grace.isOver).toBe(true)
+it('lasts for a turn that has arrived while background work was running', async () => {
+  const { call, finish, isOver, leave, occupy, settle } = await busyHost()
+  const work = deferred()
+  await finish()
+  await call((self) => void self.runInBackground(() => work.promise))
+  leave()
+  await occupy()
+  work.resolve()
+  await settle()
+  expect(isOver()).toBe(false)
 })
 
-it("waits for a turn no longer than its class's `gracePeriod`", () => {
-  const clock = new FakeClock(5000)
-  const grace = new GracePeriod(clock, new Set(), [busyActor()])
-  clock.advance(999)
-  expect(grace.isOver).toBe(false)
-  clock.advance(1)
-  expect(grace.isOver).toBe(true)
+it('does not last for a turn whose actor has stopped', async () => {
+  const { host, isOver, leave } = await busyHost()
+  leave()
+  host.evict(ADDRESS)
+  expect(isOver()).toBe(true)
 })
 
-it('lasts for background work that starts during it, while the class of that work has time left', () => {
-  const clock = new FakeClock(5000)
-  const work = new Set([workOf(0)])
-  const grace = new GracePeriod(clock, work, [])
-  expect(grace.isOver).toBe(true)
-
-  work.add(workOf(1000))
-  clock.advance(999)
-  expect(grace.isOver).toBe(false)
-  clock.advance(1)
-  expect(grace.isOver).toBe(true)
+it.for(['a turn', 'background work'])("waits for %s no longer than its class's `gracePeriod`", async (what) => {
+  const { finish, isOver, leave, pass, send } = await busyHost()
+  send((self) => void self.runInBackground(() => deferred().promise))
+  leave()
+  if (what === 'background work') await finish()
+  await pass(GRACE_MS - 1)
+  expect(isOver()).toBe(false)
+  await pass(1)
+  expect(isOver()).toBe(true)
 })

@@ -1,116 +1,128 @@
-import { setImmediate } from 'node:timers/promises'
-import { describe, expect, it, vi } from 'vitest'
-import type { ActorRecord } from '../../../src/actors/records/record.ts'
-import { type BackgroundHost, BackgroundWork } from '../../../src/actors/runtime/background.ts'
-import type { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
-import { ActorLifetime } from '../../../src/actors/runtime/lifetime.ts'
-import type { Turn } from '../../../src/actors/runtime/turn.ts'
+import { describe, expect, it } from 'vitest'
+import { STOP_METHOD } from '../../../src/actors/protocol/wire.ts'
 import { deferred } from '../../../src/base/wait.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { ADDRESS, type Body, type Setup, startLoneHost } from '../lone-host.ts'
 
-function liveActor(gracePeriod = 0) {
-  const clock = new FakeClock()
-  const onUnused = vi.fn()
-  const lifetime = new ActorLifetime('Room:a', onUnused)
-  const host = {
-    environment: { clock },
-    problems: { failed: vi.fn() },
-    backgroundWork: new Set(),
-    departure: { phase: 'running', isPastGrace: false, awaitCleanup: vi.fn() },
-    workLost: vi.fn(),
-  }
-  const owner = { address: 'Room:a', type: { gracePeriod } as HostedClass }
+const IDLE_MS = 1000
 
-  /** Requests background work in a turn that has succeeded, but is not committed yet. */
-  const requestWork = () => {
+function liveActor(setup: Setup = {}) {
+  const lone = startLoneHost({ idleTimeout: IDLE_MS, ...setup })
+
+  /** Background work that lasts until the test ends it. `start` is a method that requests it. */
+  function newWork() {
     const result = deferred()
-    const turn = { label: 'send', addEffect: () => {} } as unknown as Turn
-    const work = new BackgroundWork(host as unknown as BackgroundHost, owner, lifetime, () => result.promise, turn)
-    work.keep()
-    const commit = (): Promise<void> => {
-      work.committed()
-      return setImmediate()
+    let controller: AbortController | undefined
+    const start: Body = (self) => {
+      self.state.items.push('work')
+      controller = self.runInBackground(() => result.promise)
     }
-    const finish = (error?: Error): Promise<void> => {
+    const finish = (error?: unknown): Promise<void> => {
       if (error === undefined) result.resolve()
       else result.reject(error)
-      return setImmediate()
+      return lone.settle()
     }
-    return { commit, finish, signal: work.controller.signal }
+    return { finish, signal: () => controller?.signal, start }
   }
-  const openStream = () => lifetime.guardStream((async function* () {})(), {} as ActorRecord)[Symbol.asyncIterator]()
-  const losses = () => host.workLost.mock.calls.map(([, , outcome]) => outcome)
-  return { clock, host, lifetime, losses, onUnused, openStream, requestWork }
+
+  async function survivesIdleTimeout(): Promise<boolean> {
+    await lone.pass(2 * IDLE_MS)
+    return lone.host.isRunning(ADDRESS)
+  }
+
+  function stop(): Promise<void> {
+    lone.deliver(STOP_METHOD)
+    return lone.settle()
+  }
+  return { ...lone, newWork, stop, survivesIdleTimeout }
 }
 
 describe('an actor', () => {
-  it.for(['work', 'stream'])('becomes unused once its work and its stream have ended, the %s first', async (first) => {
-    const { host, lifetime, onUnused, openStream, requestWork } = liveActor()
-    const [work, stream] = [requestWork(), openStream()]
-    await work.commit()
+  it.for(['work', 'stream'])('becomes idle once its work and its stream have ended, the %s first', async (first) => {
+    const { call, host, newWork, survivesIdleTimeout } = liveActor()
+    const work = newWork()
+    await call(work.start)
+    const stream = (await call(async function* () {})) as AsyncIterator<unknown>
     const ends = [() => work.finish(), () => stream.return?.()]
     if (first === 'stream') ends.reverse()
 
     await ends[0]?.()
-    expect([lifetime.keepsAlive, onUnused.mock.calls.length]).toEqual([true, 0])
+    expect([await survivesIdleTimeout(), await host.release(ADDRESS)]).toEqual([true, false])
     await ends[1]?.()
-    expect([lifetime.keepsAlive, onUnused.mock.calls.length, host.backgroundWork.size]).toEqual([false, 1, 0])
+    expect(await survivesIdleTimeout()).toBe(false)
   })
 
   it('fails a wait for its state when it stops, even if the wait has its own signal', async () => {
-    const { lifetime } = liveActor()
-    const wait = lifetime.waitFor(() => false, new AbortController().signal)
-    lifetime.stop()
-    await expect(wait).rejects.toMatchObject({ code: 'ERR_ACTOR_STOPPED' })
+    const { call, stop } = liveActor()
+    let failure: unknown
+    await call(
+      (self) => void self.waitForState(() => false, new AbortController().signal).catch((it) => (failure = it)),
+    )
+    await stop()
+    expect(failure).toMatchObject({ code: 'ERR_ACTOR_STOPPED' })
   })
 })
 
 describe('background work', () => {
-  it('releases its actor when it fails', async () => {
-    const { host, lifetime, requestWork } = liveActor()
-    const [work, error] = [requestWork(), new Error('crash')]
-    await work.commit()
-    await work.finish(error)
-    expect([lifetime.keepsAlive, host.problems.failed.mock.calls]).toEqual([
-      false,
-      [['Room:a', 'background work', error]],
-    ])
+  it('that fails is logged, and lets its actor become idle', async () => {
+    const { call, logged, newWork, survivesIdleTimeout } = liveActor()
+    const work = newWork()
+    await call(work.start)
+    await work.finish(new Error('crash'))
+    expect([await survivesIdleTimeout(), logged]).toEqual([false, [expect.stringMatching(/background work.*crash/)]])
   })
 
-  it('is aborted when its actor stops, and the host then waits only for its cleanup', async () => {
-    const { host, lifetime, losses, requestWork } = liveActor()
-    const [finished, running] = [requestWork(), requestWork()]
-    await Promise.all([finished.commit(), running.commit(), finished.finish()])
-    lifetime.end()
-    expect([finished.signal.aborted, running.signal.aborted, host.backgroundWork.size]).toEqual([false, true, 0])
-    expect(host.departure.awaitCleanup).toHaveBeenCalledOnce()
+  it('is aborted when its actor stops, and may then end with the reason of its signal', async () => {
+    const { call, logged, newWork, stop } = liveActor()
+    const [finished, running] = [newWork(), newWork()]
+    await call(finished.start)
+    await call(running.start)
+    await finished.finish()
+    await stop()
+    expect([finished.signal()?.aborted, running.signal()?.aborted]).toEqual([false, true])
 
-    await running.finish(running.signal.reason)
-    expect([losses(), host.problems.failed.mock.calls]).toEqual([[], []])
+    await running.finish(running.signal()?.reason)
+    expect(logged).toEqual([])
   })
 
-  it('is reported as lost if its commit is never confirmed', () => {
-    const { host, lifetime, losses, requestWork } = liveActor()
-    requestWork()
-    lifetime.end()
-    expect([losses(), host.backgroundWork.size]).toEqual([[expect.stringContaining('did not start')], 0])
+  it('delays a shutdown after it has been aborted, until it has cleaned up', async () => {
+    const { call, newWork, pass, shutdown, stop } = liveActor()
+    const work = newWork()
+    await call(work.start)
+    void shutdown.run(Number.POSITIVE_INFINITY, async () => {})
+    await stop()
+    expect(shutdown.has('cleanup')).toBe(true)
+
+    await work.finish()
+    await pass(100)
+    expect(shutdown.has('cleanup')).toBe(false)
+  })
+
+  it('is reported as lost if its commit is never confirmed', async () => {
+    const { call, holdCommits, host, logged, newWork } = liveActor()
+    await call()
+    holdCommits()
+    await call(newWork().start)
+    host.evict(ADDRESS)
+    expect(logged).toEqual([expect.stringContaining('did not start')])
   })
 
   it.for([
     [0, 5000],
     [8000, 8000],
   ])('that starts after the stop, with a `gracePeriod` of %i ms, gets %i ms', async ([gracePeriod, limitMs = 0]) => {
-    const { clock, lifetime, losses, requestWork } = liveActor(gracePeriod)
-    const [brief, slow] = [requestWork(), requestWork()]
-    lifetime.stop()
-    await Promise.all([brief.commit(), slow.commit(), brief.finish()])
-    lifetime.end()
-    clock.advance(limitMs - 1)
-    expect(slow.signal.aborted).toBe(false)
+    const onStop: Body = (self) => [brief.start(self), slow.start(self)]
+    const { call, logged, newWork, pass, stop } = liveActor({ gracePeriod, onStop })
+    const [brief, slow] = [newWork(), newWork()]
+    await call()
+    await stop()
+    await brief.finish()
+    await pass(limitMs - 1)
+    expect([slow.signal()?.aborted, logged]).toEqual([false, []])
 
-    clock.advance(1)
-    expect(slow.signal.aborted).toBe(true)
+    await pass(1)
+    expect([brief.signal()?.aborted, slow.signal()?.aborted]).toEqual([false, true])
+    await pass(1000)
     await slow.finish(new Error('cleanup failed'))
-    expect(losses()).toEqual([`was aborted, because it outlasted its actor by ${limitMs} ms`])
+    expect(logged).toEqual([expect.stringContaining(`was aborted, because it outlasted its actor by ${limitMs} ms`)])
   })
 })

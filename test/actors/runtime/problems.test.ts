@@ -1,52 +1,76 @@
-import { expect, it, vi } from 'vitest'
-import { ActorProblems } from '../../../src/actors/runtime/problems.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { describe, expect, it } from 'vitest'
+import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { defineTask } from '../../../src/index.ts'
+import { range } from '../hosts.ts'
+import { ADDRESS, fail, startLoneHost } from '../lone-host.ts'
 
-function setUp() {
-  const clock = new FakeClock()
-  const conditions = { report: vi.fn(), clear: vi.fn() }
-  const logger = { warn: vi.fn() }
-  return { clock, conditions, logger, problems: new ActorProblems({ clock, logger, node: { conditions } } as never) }
-}
-
-it('reports an alarm from its third failure, with the age of the current series', () => {
-  const { clock, conditions, problems } = setUp()
-  const fail = (attempts: number[]): void => {
-    for (const attempt of attempts) {
-      problems.alarmFailed('Cart:1', attempt, new Error('no'))
-      clock.advance(1000)
+it('reports an alarm from its third failure until it is canceled, with the age of the current series', async () => {
+  const { call, conditions, deliver, pass, settle } = startLoneHost({ onAlarm: fail })
+  async function failThrice(): Promise<unknown[]> {
+    const reports: string[][] = []
+    await call((self) => self.setAlarm(0))
+    for (const _ of range(3)) {
+      deliver(WAKE_METHOD)
+      await settle()
+      reports.push(conditions.list().map(({ kind, since }) => `${kind} since ${since}`))
+      await pass(1000)
     }
+    return reports
   }
-  fail([1, 2, 3, 4, 1, 2, 3])
-  problems.alarmRecovered('Cart:1')
-  expect(conditions.clear.mock.calls).toEqual([['failing-alarm', 'Cart:1']])
-  fail([3])
-  expect(conditions.report.mock.calls.map(([{ age }]) => age)).toEqual([2000, 3000, 2000, 0])
+
+  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 0']])
+  await call((self) => self.setAlarm(null))
+  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 3000']])
 })
 
-it('reports ten calls that have queued for two seconds once per second, unless one turn explains the wait', () => {
-  const { clock, conditions, problems } = setUp()
-  const actor = { address: 'Cart:1', running: {}, mailbox: [] as unknown[] }
-  const isReported = (ms: number, length = 10, runningMs = 0): boolean => {
-    clock.advance(ms)
-    conditions.report.mockClear()
-    Object.assign(actor, {
-      running: { startedAt: clock.now() - runningMs },
-      mailbox: new Array(length).fill({ queuedAt: 0 }),
+describe('a call that joins a long queue', () => {
+  it.for([
+    ['reports ten calls that have waited for two seconds', 10, 2000, 1000, true],
+    ['does not report a shorter wait', 10, 1999, 0, false],
+    ['does not report fewer calls', 9, 2000, 0, false],
+    ['does not report a wait that one turn explains', 10, 2000, 1001, false],
+  ] as const)('%s', async ([, count, waitMs, runningMs, isReported]) => {
+    const { conditions, occupy, send, time } = startLoneHost()
+    const finish = await occupy()
+    send(() => deferred().promise)
+    range(count).map(() => send())
+    time.advance(waitMs - runningMs)
+    await finish()
+    time.advance(runningMs)
+
+    send()
+    expect(conditions.has('backlogged-actor')).toBe(isReported)
+  })
+
+  it('updates the report once per second', async () => {
+    const { conditions, occupy, send, time } = startLoneHost()
+    const finish = await occupy()
+    send(() => deferred().promise)
+    range(10).map(() => send())
+    time.advance(60_000)
+    await finish()
+
+    const reasons = [...range(21).map(() => 1000), 999, 1].map((ms) => {
+      time.advance(ms)
+      send()
+      return conditions.list().find(({ kind }) => kind === 'backlogged-actor')?.reason
     })
-    problems.admitted(actor as never, {} as never)
-    return conditions.report.mock.calls.length > 0
-  }
-  expect([isReported(1999), isReported(1, 9), isReported(0, 10, 1001)]).toEqual([false, false, false])
-  expect([isReported(0, 10, 1000), isReported(999), isReported(1)]).toEqual([true, false, true])
+    expect(reasons.slice(-3).map((reason) => Number.parseInt(reason ?? '', 10))).toEqual([30, 30, 32])
+  })
 })
 
-it('logs an unknown task once a minute for each class and name', () => {
-  const { clock, logger, problems } = setUp()
-  for (const ms of [0, 59_999, 2]) {
-    clock.advance(ms)
-    for (const address of ['Cart:1', 'Cart:2', 'User:1']) problems.taskUnknown(address, 'send')
-    problems.taskUnknown('Cart:1', 'bill')
-  }
-  expect(logger.warn).toHaveBeenCalledTimes(6)
+it('logs an unknown task once a minute for each name', async () => {
+  const { call, host, store } = startLoneHost()
+  await call((self) => {
+    for (const name of ['send', 'bill']) defineTask(self as never, name, () => {}).schedule(undefined, { delay: 1000 })
+  })
+  await host.release(ADDRESS)
+
+  const next = startLoneHost({ store, onStart: (self) => defineTask(self as never, 'other', () => {}) })
+  await next.call(undefined, { caller: 2 })
+  for (const _ of range(60)) await next.pass(1000)
+  expect(next.logged).toHaveLength(2)
+  await next.pass(1000)
+  expect(next.logged).toHaveLength(4)
 })

@@ -124,6 +124,10 @@ export class SimulatedNode implements CallingNode {
       peerWork: () => Array.from(this.#statuses.values(), ({ work }) => work),
     })
     this.host = new ActorHost(environment, this.#createDepartureEnvironment())
+    this.host.problems.started = (_, failure) => {
+      // A freeze can make `onStart` outlast `turnTimeout`.
+      if (failure && !hasCode(failure.error, 'ERR_TIMEOUT')) world.violated(`a start failed: ${failure.error}`)
+    }
     for (const type of setup.classes(this)) this.host.add(type)
     this.gateway = this.#createGateway()
 
@@ -475,10 +479,6 @@ export class SimulatedNode implements CallingNode {
           if (node.#caller === caller) node.#send(this.name, () => this.host.find(address)?.acknowledge(caller, oldest))
         }),
       sendProbe: () => {},
-      started: (_, failure) => {
-        // A freeze can make `onStart` outlast `turnTimeout`.
-        if (failure && !hasCode(failure.error, 'ERR_TIMEOUT')) world.violated(`a start failed: ${failure.error}`)
-      },
     }
   }
 

@@ -1,122 +1,85 @@
-import { describe, expect, it, vi } from 'vitest'
-import { selectRange } from '../../../src/actors/api/key-order.ts'
-import type { ActorRecord } from '../../../src/actors/records/record.ts'
-import type { WriteBuffer } from '../../../src/actors/records/write-buffer.ts'
-import type { HostEnvironment } from '../../../src/actors/runtime/environment.ts'
-import type { Turn } from '../../../src/actors/runtime/turn.ts'
-import { HostedStorage } from '../../../src/actors/storage/storage.ts'
-import { LAST_CHARACTER, storagePrefix } from '../../../src/store/engine/actor-keys.ts'
-import type { KeyRange } from '../../../src/store/engine/engine.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
+import type { ActorStorage } from '../../../src/index.ts'
+import { ADDRESS, fail, startLoneHost } from '../lone-host.ts'
 
-/** A storage in a running turn. Each of `keys` is stored with the value "stored", and a page has at most two keys. */
-function hostedStorage(keys = '') {
-  // A stored value starts with a version byte.
-  const stored = new Map([...keys].map((key) => [storagePrefix('S') + key, Buffer.from('?stored')]))
-  const environment = {
-    clock: new FakeClock(),
-    limits: { actorWriteBytes: 10_000 },
-    hostLock: vi.fn(() => 'lock'),
-    read: async (key: string) => (stored.has(key) ? { bytes: stored.get(key) } : undefined),
-    range: async (range: KeyRange) =>
-      selectRange(stored, { ...range, limit: Math.min(range.limit, 2) }).map(([key, bytes]) => [key, { bytes }]),
-  }
-  const pendingWrites: WriteBuffer[] = []
-  const record = {
-    owner: 'lock',
-    storageId: keys === '' ? undefined : 'S',
-    pendingWrites,
-    addWrites: (writes: WriteBuffer) => pendingWrites.push(writes),
-    flush: async () => true,
-  }
-  const addEffect = vi.fn()
-  const activation = {
-    address: 'Room:a',
-    isStopped: false,
-    turn: { name: 'send', addEffect, rejectIfReadOnly: () => {} } as unknown as Turn | undefined,
-    abort: () => (activation.isStopped = true),
-  }
-  const storage = new HostedStorage(
-    activation,
-    record as unknown as ActorRecord,
-    environment as unknown as HostEnvironment,
-  )
-
-  const put = (key: string, value: string) => storage.write(key, Buffer.from(value))
-  const get = async (key: string) => (await storage.read(key))?.toString()
-  const list = async (limit = 10) =>
-    (await storage.list({ start: '', end: LAST_CHARACTER, reverse: false, limit })).map(
-      ([key, bytes]) => `${key} ${bytes}`,
-    )
-  return { activation, addEffect, environment, get, list, put, record, storage }
+/** An actor that has stored "stored" under each of `keys`. The store's pages have at most two keys. */
+async function withStorage(keys = '') {
+  const lone = startLoneHost({ limits: { actorWriteBytes: 10_000 } })
+  let storage = undefined as unknown as ActorStorage
+  await lone.call((self) => {
+    storage = self.storage
+    for (const key of keys) storage.put(key, 'stored')
+  })
+  const list = async (limit = 10) => Array.from(await storage.list({ limit }), (entry) => entry.join(' '))
+  return { ...lone, list, storage }
 }
 
 describe("a turn's writes", () => {
   it('are visible only to that turn until it succeeds, and the newest one wins', async () => {
-    const { activation, get, put, storage } = hostedStorage('a')
-    put('a', 'first')
-    storage.keep()
-    put('a', 'second')
-    expect(await get('a')).toBe('second')
+    const { call, holdCommits, settle, storage } = await withStorage('a')
+    const { promise, resolve } = deferred()
+    let seenInTurn: unknown
+    holdCommits()
+    await call(async () => storage.put('a', 'first'))
+    await call(async () => {
+      storage.put('a', 'second')
+      seenInTurn = await storage.get('a')
+      await promise
+    })
+    expect([seenInTurn, await storage.get('a')]).toEqual(['second', 'first'])
 
-    activation.turn = undefined
-    expect(await get('a')).toBe('first')
-    storage.keep()
-    expect(await get('a')).toBe('second')
+    resolve()
+    await settle()
+    expect(await storage.get('a')).toBe('second')
   })
 
   it('are discarded if it fails, and do not reach the next turn', async () => {
-    const { addEffect, list, put, storage } = hostedStorage()
-    for (const key of 'ab') put(key, 'failed')
-    storage.rollBack()
-    put('c', 'kept')
-    storage.keep()
-    expect([await list(), addEffect.mock.calls.length]).toEqual([['c kept'], 2])
+    const { call, list, storage } = await withStorage()
+    await call(() => [storage.put('a', 'failed'), fail()])
+    await call(() => storage.put('b', 'kept'))
+    expect(await list()).toEqual(['b kept'])
   })
 
   it('have their own size limit', async () => {
-    const { get, put, storage } = hostedStorage()
-    put('a', 'x'.repeat(6000))
-    expect(() => put('b', 'x'.repeat(6000))).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
-    expect(await get('b')).toBeUndefined()
-    storage.keep()
-    expect(() => put('b', 'x'.repeat(6000))).not.toThrow()
+    const { call, storage } = await withStorage()
+    const put = (key: string) => storage.put(key, 'x'.repeat(6000))
+    expect(await call(() => ['a', 'b'].map(put))).toBe('ERR_LIMIT')
+    expect([await call(() => put('a')), await call(() => put('b'))]).toEqual([undefined, undefined])
   })
 
-  it('create no storage if they are only deletions', () => {
-    const { record, storage } = hostedStorage()
-    storage.write('a', undefined)
-    expect([storage.keep(), record.storageId, record.pendingWrites]).toEqual([true, undefined, []])
+  it('cause a commit, but create no storage, if they are only deletions', async () => {
+    const { call, countCommits, record, storage } = await withStorage()
+    expect([await countCommits(() => call(() => storage.delete('a'))), record().storageId]).toEqual([1, undefined])
   })
 })
 
 it('fills a list to its limit across pages, although pending writes delete or replace stored keys', async () => {
-  const { list, put, storage } = hostedStorage('abcdef')
-  for (const key of 'ab') storage.write(key, undefined)
-  put('c', 'pending')
-  expect(await list(3)).toEqual(['c pending', 'd stored', 'e stored'])
+  const { call, list, storage } = await withStorage('abcdef')
+  const listed = await call(() => {
+    for (const key of 'ab') storage.delete(key)
+    storage.put('c', 'pending')
+    return list(3)
+  })
+  expect(listed).toEqual(['c pending', 'd stored', 'e stored'])
 })
 
 it.for(['get', 'list'] as const)("stops the actor in %s() once its host's lock has changed", async (method) => {
-  const { activation, environment, get, list } = hostedStorage('a')
-  const read = method === 'get' ? get('a') : list()
-  environment.hostLock.mockReturnValue('next lock')
+  const { host, list, storage } = await withStorage('a')
+  const read = method === 'get' ? storage.get('a') : list()
+  host.environment.hostLock = () => 'next lock'
   await expect(read).rejects.toMatchObject({ code: 'ERR_ACTOR_STOPPED' })
-  expect(activation.isStopped).toBe(true)
+  expect(host.isRunning(ADDRESS)).toBe(false)
 })
 
-it('drops the storage only when it is known to be empty', async () => {
-  const { environment, record, storage } = hostedStorage('a')
-  await storage.dropIfEmpty()
-  vi.spyOn(environment, 'range').mockRejectedValueOnce(new Error('outage'))
-  await storage.dropIfEmpty()
-  expect(record.storageId).toBe('S')
-
-  storage.write('a', undefined)
-  storage.keep()
-  vi.spyOn(record, 'flush').mockResolvedValueOnce(false)
-  await storage.dropIfEmpty()
-  expect(record.storageId).toBe('S')
-  await storage.dropIfEmpty()
-  expect(record.storageId).toBeUndefined()
+it.for([
+  ['drops a storage that is empty', 'ab', false, false],
+  ['keeps a storage that has a key', 'a', false, true],
+  ['keeps a storage that cannot be read', 'ab', true, true],
+] as const)('a stop %s', async ([, deleted, hasOutage, isKept]) => {
+  const { call, host, record, storage } = await withStorage('ab')
+  await call(() => [...deleted].map((key) => storage.delete(key)))
+  if (hasOutage) host.environment.range = () => Promise.reject(new Error('outage'))
+  await host.release(ADDRESS)
+  expect(record().storageId !== undefined).toBe(isKept)
 })

@@ -81,7 +81,7 @@ describe('moving the keys of storage B', () => {
         const { key, value } = recordWrite(
           ADDRESS,
           { ...parseRecord(ADDRESS, undefined), owner: 'lock', storageId },
-          undefined,
+          [],
         )
         put(key, value)
       },

@@ -1,72 +1,70 @@
-import { setImmediate } from 'node:timers/promises'
-import { expect, it, vi } from 'vitest'
-import { HANDOVER_INTERVAL_MS, TaskHandover } from '../../../src/actors/tasks/task-handover.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { expect, it } from 'vitest'
+import { HANDOVER_INTERVAL_MS } from '../../../src/actors/tasks/task-handover.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { defineTask } from '../../../src/index.ts'
+import { ADDRESS, type Body, startLoneHost } from '../lone-host.ts'
 
-const ADDRESS = 'Room:a'
+const DUE_MS = 1000
 
-function handoverTo(...candidates: string[]) {
-  const clock = new FakeClock()
-  const taskHosts = { announce: vi.fn(), candidates: () => candidates, start: vi.fn(async (_host: string) => false) }
-  const problems = { taskUnknown: vi.fn(), tasks: { unknown: vi.fn() } }
-  const host = { environment: { clock, taskHosts }, problems, release: vi.fn(async () => true), holdBack: vi.fn() }
-  const handover = new TaskHandover(host as unknown as ConstructorParameters<typeof TaskHandover>[0])
+/** Starts a host whose code lacks the two tasks that an earlier host has scheduled. They are not due yet. */
+async function hostWithoutTasks(...peers: string[]) {
+  const { call, host, store } = startLoneHost()
+  await call((self) => {
+    for (const name of ['send', 'bill'])
+      defineTask(self as never, name, () => {}).schedule(undefined, { delay: DUE_MS })
+  })
+  await host.release(ADDRESS)
 
-  /** Reports a pass that has found these unknown tasks, and lets any move finish. */
-  const pass = async (names = ['send'], address = ADDRESS): Promise<boolean> => {
-    const hasTarget = handover.update(address, new Set(names))
-    await setImmediate()
-    return hasTarget
+  const lone = startLoneHost({ store, peers, onStart: (self) => defineTask(self as never, 'other', () => {}) })
+  /** Calls the actor, which starts it if it has been handed over, and then lets time pass. */
+  async function use(ms: number, body?: Body): Promise<void> {
+    await lone.call(body, { caller: 2 })
+    await lone.pass(ms)
   }
-  return { ...host, clock, pass, taskHosts }
+  return { ...lone, use }
 }
 
-it('keeps the actor, and reports the task, if no other host may define it', async () => {
-  const { pass, problems, release, taskHosts } = handoverTo()
-  expect(await pass()).toBe(false)
-  expect(taskHosts.announce.mock.calls).toEqual([['Room', 'send', false]])
-  expect(problems.taskUnknown.mock.calls).toEqual([[ADDRESS, 'send']])
-  expect(release).not.toHaveBeenCalled()
+it('keeps the actor, and announces and reports its tasks, if no other host may define them', async () => {
+  const { host, logged, traffic, use } = await hostWithoutTasks()
+  await use(DUE_MS)
+  expect([host.isRunning(ADDRESS), traffic.starts, traffic.lacking]).toEqual([true, [], new Set(['send', 'bill'])])
+  expect(logged).toContainEqual(expect.stringContaining('the class defines no task send on any host'))
 })
 
-it('tries to move each actor once per interval, however many of its tasks are unknown', async () => {
-  const { clock, holdBack, pass, taskHosts } = handoverTo('b')
-  expect(await pass(['send', 'bill'])).toBe(true)
-  clock.advance(HANDOVER_INTERVAL_MS - 1)
-  expect(await pass()).toBe(true)
-  await pass(['send'], 'Room:b')
-  clock.advance(1)
-  await pass()
-
-  expect(taskHosts.start.mock.calls).toEqual([ADDRESS, 'Room:b', ADDRESS].map((address) => ['b', address]))
-  expect(holdBack).toHaveBeenCalledTimes(3)
+it('tries to move an actor once per interval, however many of its tasks are unknown', async () => {
+  const { traffic, use } = await hostWithoutTasks('b')
+  await use(DUE_MS)
+  await use(HANDOVER_INTERVAL_MS - 1)
+  expect(traffic.starts).toEqual(['b'])
+  await use(1)
+  expect(traffic.starts).toEqual(['b', 'b'])
 })
 
-it('tries again without a delay if the actor was in use', async () => {
-  const { pass, release, taskHosts } = handoverTo('b')
-  release.mockResolvedValueOnce(false)
-  await pass()
-  expect(taskHosts.start).not.toHaveBeenCalled()
-  await pass()
-  expect(taskHosts.start).toHaveBeenCalledOnce()
+it('tries again without a delay once an actor that was in use is free', async () => {
+  const { settle, traffic, use } = await hostWithoutTasks('b')
+  const work = deferred()
+  await use(DUE_MS, (self) => void self.runInBackground(() => work.promise))
+  expect(traffic.starts).toEqual([])
+  work.resolve()
+  await settle()
+  await settle()
+  expect(traffic.starts).toEqual(['b'])
 })
 
 it('spreads its attempts over the candidates', async () => {
-  const { clock, pass, taskHosts } = handoverTo('b', 'c')
-  for (let i = 0; i < 10; i++, clock.advance(HANDOVER_INTERVAL_MS)) await pass()
-  expect(new Set(taskHosts.start.mock.calls.map(([host]) => host))).toEqual(new Set(['b', 'c']))
+  const { traffic, use } = await hostWithoutTasks('b', 'c')
+  for (let i = 0; i < 10; i++) await use(HANDOVER_INTERVAL_MS)
+  expect(new Set(traffic.starts)).toEqual(new Set(['b', 'c']))
 })
 
-it('reports a problem until the actor has moved, or has no unknown task', async () => {
-  const { clock, pass, problems, taskHosts } = handoverTo('b')
-  const hasProblem = () => problems.tasks.unknown.mock.lastCall?.[1] === 'send'
-  await pass()
-  expect(hasProblem()).toBe(true)
-  await pass([])
-  expect(hasProblem()).toBe(false)
+it.for(['has moved', 'defines its tasks'])('reports a problem until the actor %s', async (remedy) => {
+  const { conditions, host, traffic, use } = await hostWithoutTasks('b')
+  await use(DUE_MS)
+  expect(conditions.has('unknown-task')).toBe(true)
 
-  taskHosts.start.mockResolvedValue(true)
-  clock.advance(HANDOVER_INTERVAL_MS)
-  await pass()
-  expect(hasProblem()).toBe(false)
+  host.environment.taskHosts.start = async (peer) => traffic.starts.push(peer) > 0 && remedy === 'has moved'
+  await use(HANDOVER_INTERVAL_MS, (self) => {
+    for (const name of remedy === 'has moved' ? [] : ['send', 'bill']) defineTask(self as never, name, () => {})
+  })
+  expect(conditions.has('unknown-task')).toBe(false)
 })

@@ -1,97 +1,72 @@
-import { setImmediate } from 'node:timers/promises'
-import { describe, expect, it, vi } from 'vitest'
-import type { LoadedTask } from '../../../src/actors/api/task-format.ts'
-import { ActorLifetime } from '../../../src/actors/runtime/lifetime.ts'
-import type { Turn, TurnEffect } from '../../../src/actors/runtime/turn.ts'
-import { TaskRunner } from '../../../src/actors/tasks/task-runner.ts'
-import { deferred } from '../../../src/base/wait.ts'
-import { encodeValue } from '../../../src/calls/protocol/wire.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { describe, expect, it } from 'vitest'
+import { type Deferred, deferred } from '../../../src/base/wait.ts'
+import { type ActorTask, defineTask, type TaskRun } from '../../../src/index.ts'
+import { ADDRESS, type Self, startLoneHost } from '../lone-host.ts'
 
-const NOW = 1_000_000
-
-const taskAfter = (failures: number) =>
-  ({ id: 'send', position: 't1', data: encodeValue('data').bytes, failures }) as unknown as LoadedTask
-
-function taskRunner() {
-  const lifetime = new ActorLifetime('Room:a', () => {})
-  const activation = { address: 'Room:a', isRunning: true, mailbox: [], ensureLifetime: () => lifetime }
-  const problems = { failed: vi.fn(), tasks: { ended: vi.fn(), failing: vi.fn() } }
-  const departure = { phase: 'running', awaitCleanup: () => {} }
-  const host = { environment: { clock: new FakeClock() }, problems, departure, backgroundWork: new Set() }
-  const store = { finish: vi.fn(), put: vi.fn() }
-  const result = deferred()
-  const run = vi.fn((_data: unknown, _context: { attempt: number }) => result.promise)
-  const scheduler = { guard: { forget: () => {} }, now: () => NOW, definitionOf: () => ({ run }), changed: vi.fn() }
-  const parts = [activation, host, { isBacklogged: false }, store, scheduler]
-  const runner = new TaskRunner(...(parts as unknown as ConstructorParameters<typeof TaskRunner>))
-
-  const finish = (error?: Error): Promise<void> => {
-    if (error === undefined) result.resolve()
-    else result.reject(error)
-    return setImmediate()
+/** An actor with one running task. Each attempt lasts until the test ends it. */
+async function runningTask(background: boolean) {
+  const attempts: (Deferred<void> & { readonly run: TaskRun })[] = []
+  let task: ActorTask | undefined
+  const onStart = (self: Self): void => {
+    const attempt = (_: unknown, run: TaskRun): Promise<void> => {
+      const result = deferred()
+      attempts.push({ ...result, run })
+      return result.promise
+    }
+    task = defineTask(self as never, 'send', attempt, { background })
   }
-  const onEnd = vi.fn()
-  const start = (failures = 0): Promise<void> => {
-    runner.runInBackground(taskAfter(failures), onEnd)
-    return setImmediate()
+  const lone = startLoneHost({ onStart })
+  await lone.call(() => task?.schedule(undefined, { key: 'key' }))
+
+  function finish(error?: Error): Promise<void> {
+    if (error === undefined) attempts.at(-1)?.resolve()
+    else attempts.at(-1)?.reject(error)
+    return lone.settle()
   }
-  const retries = () => store.put.mock.calls.map(([, , { dueAt, failures }]) => ({ delayMs: dueAt - NOW, failures }))
-  return { finish, lifetime, onEnd, problems, retries, run, runner, start, store }
+  const running = () => lone.host.report().classes[0]?.runningTasks
+  const isStored = (): boolean => lone.store.withPrefix('').some(([key]) => key.endsWith('tsend:key'))
+  return { ...lone, attempts, cancel: () => task?.cancel('key'), finish, isStored, running }
 }
 
-describe('a background task', () => {
-  it('is deleted once it has succeeded, and frees its slot', async () => {
-    const { finish, onEnd, retries, runner, start, store } = taskRunner()
-    await start()
-    expect([runner.count, store.finish.mock.calls.length]).toEqual([1, 0])
+describe.for([
+  ['a background task', true],
+  ['a foreground task', false],
+] as const)('%s', ([, background]) => {
+  it('is deleted once it has succeeded, and no longer counts as running', async () => {
+    const { finish, isStored, running } = await runningTask(background)
+    expect([running(), isStored()]).toEqual([1, true])
     await finish()
-    expect([runner.count, store.finish.mock.calls.length, onEnd.mock.calls.length, retries()]).toEqual([0, 1, 1, []])
+    expect([running(), isStored()]).toEqual([0, false])
   })
 
-  it.for([
-    [1, 1000],
-    [2, 2000],
-    [6, 32_000],
-    [7, 60_000],
-    [2000, 60_000],
-  ] as const)('whose attempt %i fails is retried after %i ms, and frees its slot', async ([attempt, delayMs]) => {
-    const { finish, retries, run, runner, start } = taskRunner()
-    await start(attempt - 1)
-    await finish(new Error('failed'))
-    expect([run.mock.lastCall?.[1].attempt, retries(), runner.count]).toEqual([
-      attempt,
-      [{ delayMs, failures: attempt }],
-      0,
-    ])
-  })
-
-  it('stays stored if it returns after its signal has aborted', async () => {
-    const { finish, lifetime, run, runner, start, store } = taskRunner()
-    await start()
-    lifetime.stop()
-    expect(run.mock.lastCall?.[1]).toMatchObject({ signal: { aborted: true } })
-    await finish()
-    expect([store.finish.mock.calls, runner.count]).toEqual([[], 0])
-  })
-
-  it('has its failure logged, but not retried, if it is no longer the current run', async () => {
-    const { finish, problems, retries, runner, start } = taskRunner()
-    await start()
-    for (const run of runner.runs.values()) run.state = 'detached'
-    await finish(new Error('failed'))
-    expect([retries(), problems.failed.mock.calls.length]).toEqual([[], 1])
+  it('is retried after a delay that doubles from a second to a minute', async () => {
+    const { attempts, finish, pass, running } = await runningTask(background)
+    const delays = [1, 2, 4, 8, 16, 32, 60, 60]
+    for (const [index, seconds] of delays.entries()) {
+      await finish(new Error('failed'))
+      await pass(seconds * 1000 - 1)
+      expect([running(), attempts.length]).toEqual([0, index + 1])
+      await pass(1)
+      expect(attempts.at(-1)?.run.attempt).toBe(index + 2)
+    }
   })
 })
 
-it('retries a task whose turn is rolled back, and stops counting it when the turn ends', () => {
-  const { retries, runner } = taskRunner()
-  const effects: TurnEffect[] = []
-  const turn = { addEffect: (effect: TurnEffect) => effects.push(effect) } as unknown as Turn
-  runner.runInTurn(taskAfter(0), turn)
-  expect(runner.count).toBe(1)
+describe('a background task', () => {
+  it('stays stored if it returns after its signal has aborted', async () => {
+    const { attempts, finish, host, isStored } = await runningTask(true)
+    const signal = attempts[0]?.run.signal
+    // A leaving host aborts the run while its actor is still running.
+    host.departure.advance('handover')
+    expect([signal?.aborted, host.isRunning(ADDRESS)]).toEqual([true, true])
+    await finish()
+    expect(isStored()).toBe(true)
+  })
 
-  effects[0]?.rollBack?.()
-  effects[0]?.ended?.()
-  expect([retries(), runner.count]).toEqual([[{ delayMs: 1000, failures: 1 }], 0])
+  it('has its failure logged, but not retried, once it has been canceled', async () => {
+    const { call, cancel, finish, isStored, logged } = await runningTask(true)
+    await call(cancel)
+    await finish(new Error('too late'))
+    expect([isStored(), logged]).toEqual([false, [expect.stringContaining('too late')]])
+  })
 })

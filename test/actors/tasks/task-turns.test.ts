@@ -1,63 +1,31 @@
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { EXCLUSIVE, LocalTurn, type TaskTurn, type Turn } from '../../../src/actors/runtime/turn.ts'
-import { type TaskStep, TaskTurns, type TurnQueue } from '../../../src/actors/tasks/task-turns.ts'
+import { type TaskStep, TaskTurns } from '../../../src/actors/tasks/task-turns.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-
-it.for([
-  ['moves ahead of the calls in the mailbox', false, 1],
-  ['does not return to the mailbox if it has been removed', true, 0],
-] as const)('a task that has yielded for long enough %s', async ([, isRemoved, promotions]) => {
-  const clock = new FakeClock()
-  const mailbox = [{ name: 'call' } as Turn]
-  const runNext = vi.fn<TurnQueue['runNext']>()
-  const enqueue = (turn: Turn) => mailbox.push(turn)
-  const queue = {
-    address: 'A:a',
-    isRunning: true,
-    running: undefined,
-    mailbox,
-    enqueue,
-    runNext,
-    removeQueued: () => [],
-  }
-  const turns = new TaskTurns(queue, clock)
-  const steps = [{ label: 'slow', isSkipped: () => false, run: () => clock.advance(100) }]
-
-  // After a series of 100 ms, the next one waits in the mailbox for as long.
-  const series = turns.runSeries(steps)
-  const turn = runNext.mock.lastCall?.[0][0] as TaskTurn
-  turn.work()
-  for (const effect of turn.effects ?? []) effect.ended?.()
-  await series
-  runNext.mockClear()
-  void turns.runSeries(steps)
-  if (isRemoved) mailbox.pop()
-
-  clock.advance(100)
-  expect(runNext).toHaveBeenCalledTimes(promotions)
-})
 
 /** An actor whose mailbox the test works through. */
 function manualActor(...waiting: Turn[]) {
   const clock = new FakeClock()
-  const queue = {
-    address: 'A:a',
-    isRunning: true,
-    running: undefined as Turn | undefined,
-    mailbox: waiting,
-    enqueue: (turn: Turn): number => queue.mailbox.push(turn),
-    runNext: (turns: readonly Turn[]): number => queue.mailbox.unshift(...turns),
-    removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[] {
-      const removed = queue.mailbox.filter(isRemoved)
-      queue.mailbox = queue.mailbox.filter((turn) => !removed.includes(turn))
+  const mailbox = {
+    turns: waiting,
+    remove(isRemoved: (turn: Turn, index: number) => boolean): Turn[] {
+      const removed = mailbox.turns.filter(isRemoved)
+      mailbox.turns = mailbox.turns.filter((turn) => !removed.includes(turn))
       return removed
     },
   }
+  const runner = {
+    running: undefined as Turn | undefined,
+    current: undefined,
+    enqueue: (turn: Turn): number => mailbox.turns.push(turn),
+    runNext: (turns: readonly Turn[]): number => mailbox.turns.unshift(...turns),
+  }
+  const queue = { address: 'A:a', isRunning: true, mailbox, runner }
   /** Runs the tasks that lead the mailbox, and returns their number. */
   function runTasks(): number {
     let count = 0
-    for (; queue.mailbox[0]?.name === 'task'; count++) {
-      const turn = queue.mailbox.shift() as TaskTurn
+    for (; queue.mailbox.turns[0]?.name === 'task'; count++) {
+      const turn = queue.mailbox.turns.shift() as TaskTurn
       turn.work()
       for (const effect of turn.effects ?? []) effect.ended?.()
     }
@@ -65,7 +33,7 @@ function manualActor(...waiting: Turn[]) {
   }
   const steps = (count: number): TaskStep[] =>
     Array.from({ length: count }, () => ({ label: 'task', isSkipped: () => false, run: () => clock.advance(5) }))
-  const names = () => queue.mailbox.map(({ name }) => name)
+  const names = () => queue.mailbox.turns.map(({ name }) => name)
   return { clock, names, queue, runTasks, steps, turns: new TaskTurns(queue, clock) }
 }
 
@@ -116,16 +84,30 @@ it.for(['runs', 'is refused', 'is promoted'])('a yielding task leaves no timer o
   expect(names()).toEqual(['call', 'task'])
 
   if (outcome === 'is promoted') clock.advance(5)
-  else if (outcome === 'runs') queue.mailbox.reverse()
-  else (queue.mailbox.pop() as TaskTurn).refuse()
+  else if (outcome === 'runs') queue.mailbox.turns.reverse()
+  else (queue.mailbox.turns.pop() as TaskTurn).refuse()
   runTasks()
   await series
   expect([names(), clock.pending]).toEqual([['call'], 0])
 })
 
+it.for([
+  ['moves ahead of the calls in the mailbox', false, ['task', 'call']],
+  ['does not return to the mailbox if it has been removed', true, ['call']],
+] as const)('a task that has yielded for as long as the last series took %s', ([, isRemoved, order]) => {
+  const { clock, names, queue, runTasks, steps, turns } = manualActor(CALL)
+  void turns.runSeries(steps(1))
+  runTasks()
+  void turns.runSeries(steps(1))
+  if (isRemoved) queue.mailbox.turns.pop()
+
+  clock.advance(5)
+  expect(names()).toEqual(order)
+})
+
 it.for(['running', 'queued', 'absent'])('waits only for an exclusive function: %s', (where) => {
   const { names, queue, turns } = manualActor(where === 'queued' ? localTurn(EXCLUSIVE) : CALL)
-  if (where === 'running') queue.running = localTurn(EXCLUSIVE)
+  if (where === 'running') queue.runner.running = localTurn(EXCLUSIVE)
   const waits = where !== 'absent'
   expect([turns.afterExclusiveTurns() !== undefined, names().includes('(tasks)')]).toEqual([waits, waits])
 })

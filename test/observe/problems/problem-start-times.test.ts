@@ -1,10 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { ActorProblems } from '../../../src/actors/runtime/problems.ts'
-import { Conditions } from '../../../src/base/conditions.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { getVitals } from '../../../src/observe/report/vitals.ts'
-import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { range } from '../../actors/hosts.ts'
 import { openScene } from '../fake-time-scene.ts'
 
@@ -28,16 +25,4 @@ it('problems date from when they began, and are reported within 45 s', async () 
   // Nobody has observed the node yet.
   expect(new Map(getVitals(a).onsets.all).get('mailbox orders')).toBeLessThanOrEqual(startedAt + 5000)
   a.exit(sleeper, 'done')
-})
-
-it('a failing alarm dates from its first attempt', () => {
-  const clock = new FakeClock()
-  const conditions = new Conditions(clock)
-  const problems = new ActorProblems({ clock, node: { conditions } } as never)
-  const since = clock.now()
-  for (const attempt of [1, 2, 3]) {
-    problems.alarmFailed('Reminder:1', attempt, new Error('down'))
-    clock.advance(4000)
-  }
-  expect(conditions.list()).toMatchObject([{ subject: 'Reminder:1', since }])
 })
