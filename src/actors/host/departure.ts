@@ -155,9 +155,8 @@ export class Departure implements ShutdownParticipant {
 
   /** Whether a node is leaving, and may be calling on behalf of work that it has to finish. */
   #isFinishingWork(node: string): boolean {
-    const { isStaying, shutdown } = this.#environment
-    if (node !== this.#host.environment.node.name) return !isStaying(node)
-    return CALLING_WORK.some((kind) => shutdown.has(kind))
+    if (node !== this.#host.environment.node.name) return !this.#environment.isStaying(node)
+    return CALLING_WORK.some((kind) => this.#environment.shutdown.has(kind))
   }
 
   #runsEarlierTask(address: string): boolean {
@@ -222,7 +221,8 @@ export class Departure implements ShutdownParticipant {
   }
 
   advance(nodePhase: ShutdownPhase): void {
-    const { acquireLock, hasSuccessor, offer, shutdown } = this.#environment
+    const environment = this.#environment
+    const { shutdown } = environment
     if (nodePhase === 'intake') return
     if (nodePhase === 'grace') return this.#startGrace()
     if (!this.isPastGrace) this.#endGrace()
@@ -231,7 +231,7 @@ export class Departure implements ShutdownParticipant {
 
     const mayResume = this.#phase === 'left' && !shutdown.hasReached('stop') && this.#operation === undefined
     if (mayResume && this.#isLastHost && shutdown.expectsCalls) {
-      acquireLock()
+      environment.acquireLock()
       this.#enter('draining')
     }
     if (this.#phase === 'draining' && shutdown.hasReached('stop')) this.#enter('stopping')
@@ -240,7 +240,9 @@ export class Departure implements ShutdownParticipant {
 
     // Until its peers have confirmed the withdrawal, the host does not know which of them are leaving too.
     if (shutdown.hasReached('drain') && this.#phase !== 'left' && this.#operation === undefined) this.#stopActors()
-    for (const name of this.#host.classes.keys()) offer(name, this.#phase !== 'left' && !hasSuccessor(name))
+    for (const name of this.#host.classes.keys()) {
+      environment.offer(name, this.#phase !== 'left' && !environment.hasSuccessor(name))
+    }
   }
 
   /** Called when the host closes, with or without `leave()`. */
@@ -249,7 +251,7 @@ export class Departure implements ShutdownParticipant {
   }
 
   get #isLastHost(): boolean {
-    return ![...this.#host.classes.keys()].every(this.#environment.hasSuccessor)
+    return ![...this.#host.classes.keys()].every((name) => this.#environment.hasSuccessor(name))
   }
 
   #enter(phase: HostPhase): void {
@@ -335,7 +337,7 @@ export class Departure implements ShutdownParticipant {
 
   #release(): void {
     this.#enter('left')
-    this.#start(this.#host.evictAll().then(this.#environment.releaseLock))
+    this.#start(this.#host.evictAll().then(() => this.#environment.releaseLock()))
   }
 
   #start(operation: Promise<void>): void {

@@ -228,11 +228,6 @@ export class ActorHost implements ActivationHost {
     return (this.#live.get(address)?.fence ?? 0) > 0
   }
 
-  /** See `RebalancerEnvironment.actors`. */
-  movableActors(): string[] {
-    return this.activations.filter(({ type }) => type.rebalance).map(({ address }) => address)
-  }
-
   /** See `RebalancerEnvironment.release`. */
   async release(address: string): Promise<boolean> {
     const activation = this.#live.get(address)

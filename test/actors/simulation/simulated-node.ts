@@ -3,12 +3,11 @@ import { ActorRouter } from '../../../src/actors/caller/router.ts'
 import { Gateway } from '../../../src/actors/caller/sockets/gateway.ts'
 import { HostWatcher } from '../../../src/actors/caller/sockets/host-watcher.ts'
 import type { MessageSequence } from '../../../src/actors/caller/sockets/message-call.ts'
-import { followAlarms } from '../../../src/actors/host/alarm-wakes.ts'
 import type { Alarms } from '../../../src/actors/host/alarms.ts'
 import type { DepartureEnvironment } from '../../../src/actors/host/departure.ts'
 import { ActorHost } from '../../../src/actors/host/host.ts'
 import { Responsibility } from '../../../src/actors/host/responsibility.ts'
-import { TaskWakes } from '../../../src/actors/host/task-wakes.ts'
+import { Wakes } from '../../../src/actors/host/wakes.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
 import type { GatewayLinks, HostEnvironment, TaskHosts } from '../../../src/actors/runtime/environment.ts'
 import type { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
@@ -155,9 +154,9 @@ export class SimulatedNode implements CallingNode {
     // A host that has seen a marker has also seen the record that was written with it.
     const read = (key: string) => this.#askStore(() => world.store.read(key, false))
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
-    const wakes = new TaskWakes(this.host, responsibility)
-    for (const name of this.host.classes.keys()) this.taskWakes.set(name, wakes.follow(name))
-    this.alarms = followAlarms(this.host, responsibility, callWake)
+    const wakes = new Wakes(this.host, responsibility)
+    for (const name of this.host.classes.keys()) this.taskWakes.set(name, wakes.followTasks(name))
+    this.alarms = wakes.followAlarms(callWake)
   }
 
   get now(): number {
