@@ -2,16 +2,20 @@ import { randomUUID } from 'node:crypto'
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { withDefaults } from '../base/options.ts'
-import type { CallRouter } from '../calls/caller/call-attempts.ts'
 import type { CallSettings } from '../calls/caller/call-settings.ts'
 import { createStub } from '../calls/caller/intercepted-call.ts'
 import { createProxy } from '../calls/protocol/proxy.ts'
 import { encodeValue } from '../calls/protocol/wire.ts'
-import type { Atom, Term } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { Store } from '../store/store.ts'
 import type { ActorNode, ActorOptions } from './api/actor.ts'
-import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './caller/actor-call.ts'
+import {
+  type ActorCall,
+  type ActorCallRouter,
+  callActor,
+  DEFAULT_CALL_SETTINGS,
+  resolveActorOptions,
+} from './caller/actor-call.ts'
 import type { ActorClient } from './caller/client.ts'
 import { AcceptedSocket, type ActorSocket } from './caller/sockets/socket.ts'
 import type { ActorClasses, HostActorsOptions } from './host/host-options.ts'
@@ -38,7 +42,7 @@ export function inspectActor(node: object, className: string, id: string): Retur
 }
 
 /** A node's entry to actors. It loads the code for calling them and for hosting them on first use. */
-export class NodeActors implements CallRouter<ActorCall> {
+export class NodeActors {
   readonly #node: ActorNode
   #client: ActorClient | undefined
   #loadingClient: Promise<ActorClient> | undefined
@@ -57,8 +61,9 @@ export class NodeActors implements CallRouter<ActorCall> {
     const address = actorAddress(className, id)
     const settings = options === undefined ? DEFAULT_CALL_SETTINGS : resolveActorOptions(options)
     return createProxy(`RemoteActor<${address}>`, (method) => {
+      const target = { address, method, module: className }
       const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> =>
-        callActor(calls, this.#client ?? this, className, address, method, args, own)
+        callActor(this.#client ?? this.#earlyRouter(), target, args, own)
       return createStub({ core: calls.core, module: className, actorId: id, method, settings, send })
     })
   }
@@ -109,27 +114,19 @@ export class NodeActors implements CallRouter<ActorCall> {
     return this.#server?.report() ?? { classes: [], slowest: [] }
   }
 
-  // Routes the calls that were made before the client had loaded.
-
-  dispatch(call: ActorCall): void {
-    this.#earlyCalls.push(call)
-    this.#loadClient().catch((error: unknown) => call.fail(error))
-  }
-
-  refused(call: ActorCall, node: Atom, reason: Term): void {
-    this.#client?.refused(call, node, reason)
-  }
-
-  lost(call: ActorCall): void {
-    this.#client?.lost(call)
-  }
-
-  settled(call: ActorCall): void {
-    this.#client?.settled(call)
-  }
-
-  timeoutError(call: ActorCall, timeout: number): Error | undefined {
-    return this.#client?.timeoutError(call, timeout)
+  /** Routes a call that is made before the client has loaded. */
+  #earlyRouter(): ActorCallRouter {
+    return {
+      channel: internalsOf(this.#node).calls,
+      dispatch: (call) => {
+        this.#earlyCalls.push(call)
+        this.#loadClient().catch((error: unknown) => call.fail(error))
+      },
+      refused: (call, node, reason) => this.#client?.refused(call, node, reason),
+      lost: (call) => this.#client?.lost(call),
+      settled: (call) => this.#client?.settled(call),
+      timeoutError: (call, timeout) => this.#client?.timeoutError(call, timeout),
+    }
   }
 
   #loadClient(): Promise<ActorClient> {

@@ -10,13 +10,21 @@ import { checkAtom } from '../../erlang/kernel/rpc/exposed.ts'
 import { atom, type Term } from '../../erlang/term/index.ts'
 import type { ActorOptions } from '../api/actor.ts'
 import { CONNECTION_METHODS, SYNC_METHOD } from '../protocol/connection-wire.ts'
-import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from '../protocol/wire.ts'
+import { ACTOR_SERVICE, MAX_TIMEOUT_MS, splitAddress } from '../protocol/wire.ts'
 import type { Turn } from '../runtime/turn.ts'
 import type { CallOrigin, RoutedCall } from './router.ts'
 
 /** Longer than the failover from a frozen host, which takes about 10 s with `members`. */
 const DEFAULT_TIMEOUT_MS = 15_000
 export const DEFAULT_CALL_SETTINGS = resolveActorOptions({})
+
+/** What an {@link ActorCall} is sent through. */
+export interface ActorCallRouter extends CallRouter<ActorCall> {
+  readonly channel: CallChannel
+}
+
+/** The method that a call is for. `module` is the actor's class. */
+export type ActorTarget = Pick<ActorCall, 'address' | 'method' | 'module'> & Pick<RoutedCall, 'origin'>
 
 /** The router's record of a call to an actor. */
 export class ActorCall implements RoutedCall, Callee {
@@ -32,23 +40,15 @@ export class ActorCall implements RoutedCall, Callee {
   declined: Map<string, TsunagiError> | undefined = undefined
   readonly #router: CallRouter<ActorCall>
 
-  constructor(
-    channel: CallChannel,
-    router: CallRouter<ActorCall>,
-    className: string,
-    address: string,
-    method: string,
-    args: readonly unknown[],
-    settings: CallSettings,
-    origin?: CallOrigin,
-  ) {
-    this.module = className
+  constructor(router: ActorCallRouter, target: ActorTarget, args: readonly unknown[], settings: CallSettings) {
+    const { address, method, module, origin } = target
+    this.module = module
     this.method = method
     this.address = address
     this.origin = origin
     this.mayHaveRun = origin?.isRepeated === true
     this.#router = router
-    this.call = new TypedCall<ActorCall>(channel, router, this, args, settings)
+    this.call = new TypedCall<ActorCall>(router.channel, router, this, args, settings)
   }
 
   attempt(host: string, header: Term): void {
@@ -70,24 +70,25 @@ export class ActorCall implements RoutedCall, Callee {
   }
 }
 
+export function targetOf(address: string, method: string): ActorTarget {
+  return { address, method, module: splitAddress(address)[0] }
+}
+
 /** Starts a call. Never throws. */
 export function callActor(
-  channel: CallChannel,
-  router: CallRouter<ActorCall>,
-  className: string,
-  address: string,
-  method: string,
+  router: ActorCallRouter,
+  target: ActorTarget,
   args: readonly unknown[],
   settings = DEFAULT_CALL_SETTINGS,
-  origin?: CallOrigin,
 ): Promise<unknown> {
+  const { method, module } = target
   try {
     // A timeout's error needs the name as an atom, and nothing would catch an exception in its timer.
     checkAtom(method, 'method')
     if (CONNECTION_METHODS.has(method)) {
-      throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${className} has no method ${method}`)
+      throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${module} has no method ${method}`)
     }
-    return new ActorCall(channel, router, className, address, method, args, settings, origin).call.start()
+    return new ActorCall(router, target, args, settings).call.start()
   } catch (error) {
     return asIterable(Promise.reject(error))
   }

@@ -65,7 +65,7 @@ export interface RouterEnvironment {
 }
 
 /** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
-interface Route {
+class Route {
   /** See {@link routeKey}. */
   readonly key: string
   readonly address: string
@@ -73,9 +73,9 @@ interface Route {
   readonly calls: RoutedCall[]
   /** Where calls are sent. Undefined after a refusal: new calls then wait, and all are sent again in order. */
   host: string | undefined
-  isRedirected: boolean
-  inFlight: number
-  retries: number
+  isRedirected = false
+  inFlight = 0
+  retries = 0
   /** The hosts that have turned these calls away since the last reply. */
   avoided: Set<string> | undefined
   /** The last refusal, if it has named the actor's host. */
@@ -83,6 +83,12 @@ interface Route {
   timer: Timer | undefined
   /** See {@link ActorRouter.whenSettled}. */
   waiter: { readonly lastNumber: number; notify(): void } | undefined
+
+  constructor(key: string, first: RoutedCall) {
+    this.key = key
+    this.address = first.address
+    this.calls = [first]
+  }
 }
 
 /**
@@ -121,19 +127,7 @@ export class ActorRouter {
       return
     }
 
-    const route: Route = {
-      key,
-      address,
-      calls: [call],
-      host: undefined,
-      isRedirected: false,
-      inFlight: 0,
-      retries: 0,
-      avoided: undefined,
-      moved: undefined,
-      timer: undefined,
-      waiter: undefined,
-    }
+    const route = new Route(key, call)
     this.#routes.set(key, route)
     this.#resume(route)
   }

@@ -70,7 +70,7 @@ export class BeamGateway {
     const snapshot = snapshotMeta(fields, limits.callMetaBytes, calls.core.options.types)
     const result = await this.#client.rejectUnknownClass(className as string, (signals) => {
       const own = { ...settings, meta: snapshot, signals, isFromBeam: true }
-      return callActor(calls, this.#client, className as string, address, method, args, own, origin)
+      return callActor(this.#client, { address, method, module: className as string, origin }, args, own)
     })
     return isAsyncIterable(result) ? this.#collect(result as AsyncIterableIterator<unknown>, settings.timeout) : result
   }

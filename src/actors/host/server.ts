@@ -52,14 +52,13 @@ export class ActorServer {
   readonly #upkeep: Upkeep
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
-    const internals = internalsOf(node)
     this.#node = node
     this.#client = client
     this.#store = store
     this.#process = this.#openProcess()
-    const membership = new Membership(internals, client, storeInternals(store), this.#process)
+    const membership = new Membership(internalsOf(node), client, storeInternals(store), this.#process)
     this.#membership = membership
-    this.#taskHosts = new GroupTaskHosts(internals.calls, client, this.#process, (host) => membership.canSucceed(host))
+    this.#taskHosts = new GroupTaskHosts(client, this.#process, (host) => membership.canSucceed(host))
     this.#host = new ActorHost(this.#createEnvironment(), membership)
     membership.start(this.#host)
     this.#upkeep = new Upkeep(this.#host, client, store, membership)

@@ -1,12 +1,11 @@
 import { randomInt } from 'node:crypto'
 import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import type { CallChannel } from '../../calls/channel.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
-import { type ActorCall, callActor, resolveActorOptions } from '../caller/actor-call.ts'
+import { type ActorCall, callActor, resolveActorOptions, targetOf } from '../caller/actor-call.ts'
 import type { ActorClient } from '../caller/client.ts'
-import { encodeHeader, splitAddress, WAKE_METHOD } from '../protocol/wire.ts'
+import { encodeHeader, WAKE_METHOD } from '../protocol/wire.ts'
 import type { TaskHosts } from '../runtime/environment.ts'
 
 const TASK = atom('task')
@@ -17,20 +16,13 @@ const MAX_ANNOUNCED_NAMES = 1000
 
 /** Announces a host's tasks through `pg` groups named `{task, Class, Name, IsDefined}`. */
 export class GroupTaskHosts implements TaskHosts {
-  readonly #calls: CallChannel
   readonly #client: ActorClient
   readonly #process: ServiceProcess
   readonly #canTakeActors: (host: string) => boolean
   /** By class, and then by name. */
   readonly #announced = new Map<string, Map<string, boolean>>()
 
-  constructor(
-    calls: CallChannel,
-    client: ActorClient,
-    process: ServiceProcess,
-    canTakeActors: (host: string) => boolean,
-  ) {
-    this.#calls = calls
+  constructor(client: ActorClient, process: ServiceProcess, canTakeActors: (host: string) => boolean) {
     this.#client = client
     this.#process = process
     this.#canTakeActors = canTakeActors
@@ -65,17 +57,12 @@ export class GroupTaskHosts implements TaskHosts {
 
   /** The call has its own caller id, so that it is not ordered behind this node's calls, which wait for it. */
   start(host: string, address: string): Promise<boolean> {
-    const header = encodeHeader({
-      address,
-      caller: randomInt(2 ** 48 - 1),
-      number: 1,
-      previous: 0,
-      oldest: 1,
-      flags: 0,
-    })
+    const caller = randomInt(2 ** 48 - 1)
+    const header = encodeHeader({ address, caller, number: 1, previous: 0, oldest: 1, flags: 0 })
     const fail = (call: ActorCall): void => call.fail(new TsunagiError('ERR_ACTOR_STOPPED', 'the actor did not start'))
-    const router = { dispatch: (call: ActorCall) => call.attempt(host, header), refused: fail, lost: fail }
-    return callActor(this.#calls, router, splitAddress(address)[0], address, WAKE_METHOD, [], START_SETTINGS).then(
+    const dispatch = (call: ActorCall): void => call.attempt(host, header)
+    const router = { channel: this.#client.channel, dispatch, refused: fail, lost: fail }
+    return callActor(router, targetOf(address, WAKE_METHOD), [], START_SETTINGS).then(
       () => true,
       () => false,
     )

@@ -1,7 +1,6 @@
 import { expect, it } from 'vitest'
 import type { ActorClient } from '../../../src/actors/caller/client.ts'
 import { GroupTaskHosts } from '../../../src/actors/host/task-hosts.ts'
-import type { CallChannel } from '../../../src/calls/channel.ts'
 import type { ServiceProcess } from '../../../src/erlang/process/service-process.ts'
 
 /** Three hosts that share a `pg` scope. As in `pg`, a process that joins twice must leave twice. */
@@ -16,8 +15,7 @@ function threeHosts(canTakeActors = (_host: string) => true) {
     members: (group: unknown) => memberships.filter((it) => it.group === JSON.stringify(group)),
   }
   const client = { scope, hosts: () => ['a', 'b', 'c'] } as unknown as ActorClient
-  const host = (pid: string) =>
-    new GroupTaskHosts({} as CallChannel, client, { pid } as unknown as ServiceProcess, canTakeActors)
+  const host = (pid: string) => new GroupTaskHosts(client, { pid } as unknown as ServiceProcess, canTakeActors)
   const c = host('c')
   return { a: host('a'), b: host('b'), candidates: (name = 'send') => c.candidates('Room', name).join(''), memberships }
 }

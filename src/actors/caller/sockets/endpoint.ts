@@ -3,7 +3,6 @@ import { withoutContext } from '../../../base/async-context.ts'
 import { errorMessage } from '../../../base/errors.ts'
 import { LogThrottle } from '../../../base/log-throttle.ts'
 import { setLatest } from '../../../base/maps.ts'
-import type { CallRouter } from '../../../calls/caller/call-attempts.ts'
 import { CallTransport } from '../../../calls/protocol/transport.ts'
 import type { WireMessage } from '../../../calls/protocol/wire.ts'
 import type { PgScope } from '../../../erlang/kernel/pg/pg-scope.ts'
@@ -13,7 +12,7 @@ import type { ActorNode } from '../../api/actor.ts'
 import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from '../../protocol/connection-wire.ts'
 import { actorAddress, isValidId, splitAddress } from '../../protocol/wire.ts'
 import type { GatewayLinks } from '../../runtime/environment.ts'
-import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
+import { ActorCall, type ActorCallRouter, DEFAULT_CALL_SETTINGS, targetOf } from '../actor-call.ts'
 import { Gateway } from './gateway.ts'
 import { HostWatcher } from './host-watcher.ts'
 import { type MessageSequence, startInSequence } from './message-call.ts'
@@ -29,7 +28,7 @@ const LOG_INTERVAL_MS = 1000
 const MAX_REMEMBERED = 1000
 
 /** The parts of an `ActorClient` that the endpoint uses. */
-interface Client extends CallRouter<ActorCall> {
+interface Client extends ActorCallRouter {
   readonly scope: PgScope
 }
 
@@ -133,17 +132,8 @@ export class ConnectionEndpoint implements GatewayLinks {
   }
 
   #call(address: string, method: string, args: readonly unknown[], sequence?: MessageSequence): Promise<unknown> {
-    const [className] = splitAddress(address)
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
-    const routed = new ActorCall(
-      internalsOf(this.#node).calls,
-      this.#client,
-      className,
-      address,
-      method,
-      args,
-      settings,
-    )
+    const routed = new ActorCall(this.#client, targetOf(address, method), args, settings)
     return sequence === undefined ? routed.call.start() : startInSequence(routed, sequence)
   }
 
