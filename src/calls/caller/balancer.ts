@@ -83,8 +83,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   dispatch(routed: BalancedCall): void {
     if (this.#isClosed)
       return routed.call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
-    if (!this.#isWatching) this.#core.health.watch(() => this.#check())
-    this.#isWatching = true
+    if (!this.#isWatching) this.#watch()
 
     const node = this.#choose(routed)
     if (node !== undefined) return this.#send(routed, node)
@@ -194,7 +193,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
     const state = this.#states.get(node)
     if (state === undefined) return 0
-    return state.inFlight + (state.streams.get(methodKey) ?? 0) + (state.isProbed ? PROBE_PENALTY : 0)
+    const streams = state.streams.size === 0 ? 0 : (state.streams.get(methodKey) ?? 0)
+    return state.inFlight + streams + (state.isProbed ? PROBE_PENALTY : 0)
   }
 
   /** Only an idempotent call can have several attempts, so this is empty for other calls. */
@@ -212,6 +212,11 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     if (state.inFlight++ === 0) state.wasResponsive = true
     if (routed.isIdempotent) state.idempotentCalls.add(routed)
     routed.attempt(node)
+  }
+
+  #watch(): void {
+    this.#core.health.watch(() => this.#check())
+    this.#isWatching = true
   }
 
   /** Returns whether any calls are left. */

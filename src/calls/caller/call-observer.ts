@@ -74,7 +74,7 @@ export class CallObserver {
 
   /** An attempt is being sent. Returns its trace token. @param hasWaited false if the call has only just started */
   sending(node: Atom, hasWaited: boolean): Term {
-    if (this.#node === undefined) this.#startTrace(node)
+    if (this.#node === undefined && this.#inCallerContext !== undefined) this.#startTrace(node)
     this.#node = node
     if (hasWaited) this.#sentAt = this.#now
     return this.#trace?.token
@@ -172,10 +172,9 @@ export class CallObserver {
   }
 
   #startTrace(node: Atom): void {
-    if (this.#inCallerContext === undefined) return
     const { processes, self } = this.#channel.core
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#signature })
-    this.#trace = this.#inCallerContext(() =>
+    this.#trace = this.#inCallerContext?.(() =>
       OutgoingCall.begin(processes.tracer, describe, this.#now - this.#startedAt),
     )
   }

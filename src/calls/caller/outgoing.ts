@@ -130,12 +130,16 @@ export class TypedCall<Routed extends Callee = Callee> implements StreamOwner {
     this.#delaysLeave = !channel.isLeaving
     if (this.#delaysLeave) channel.callsToDrain++
 
+    if (signals.length > 0 || inherited !== undefined) this.#watch(signals, inherited)
+    this.#router.dispatch(this.#routed)
+    this.#hasWaited = true
+  }
+
+  /** Follows whatever can end the call early, or move its deadline. */
+  #watch(signals: readonly AbortSignal[], inherited: InheritedDeadline | undefined): void {
     if (signals.length > 0) this.onEnd(wire.onAnyAbort(signals, (reason) => this.#giveUp(reason, true)))
     const stopWatching = inherited?.outer.watchDeadline?.(() => this.#extendDeadline(inherited))
     if (stopWatching !== undefined) this.onEnd(stopWatching)
-
-    this.#router.dispatch(this.#routed)
-    this.#hasWaited = true
   }
 
   /** Starts an attempt, and lets the previous one continue. Returns false if the node is not connected. */

@@ -69,10 +69,10 @@ export class CallScope {
   #end: CallEnd | undefined
   /** The number of things that `closing` waits for. The first is `cleanUp`. */
   #holds = 1
-  readonly #onClosed: (() => void) | undefined
+  readonly #owner: { scopeClosed(): void } | undefined
 
-  constructor(onClosed?: () => void) {
-    this.#onClosed = onClosed
+  constructor(owner?: { scopeClosed(): void }) {
+    this.#owner = owner
   }
 
   get state(): CallState {
@@ -129,6 +129,6 @@ export class CallScope {
   dropHold(): void {
     if (--this.#holds > 0 || this.#state === 'closed') return
     this.#state = 'closed'
-    this.#onClosed?.()
+    this.#owner?.scopeClosed()
   }
 }

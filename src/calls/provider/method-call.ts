@@ -42,7 +42,7 @@ export class MethodCall implements ServedCall {
   uploads: IncomingUploads | undefined = undefined
   readonly #served: ServedCalls
   readonly #arrival: Arrival
-  readonly #scope = new CallScope(this.#close.bind(this))
+  readonly #scope: CallScope = new CallScope(this)
   readonly #entry: ServedEntry
   #methods: MethodTable | undefined
   #meta: CallMeta | undefined
@@ -217,7 +217,10 @@ export class MethodCall implements ServedCall {
     this.#served.observer.ended(this, this.#arrival, end)
     if (this.#hasReturned) this.#release()
     this.#scope.cleanUp()
-    if (this.scopeState === 'closed') return
+    if (this.scopeState !== 'closed') this.#followClosing(end)
+  }
+
+  #followClosing(end: CallEnd): void {
     this.#served.watchClosing(this.#entry)
     if (this.isCanceled || end.outcome === 'ok') return
 
@@ -236,7 +239,8 @@ export class MethodCall implements ServedCall {
     this.#notifyDeadlineWatchers()
   }
 
-  #close(): void {
+  /** Called by the scope, when the method has returned and every cleanup has settled. */
+  scopeClosed(): void {
     this.#served.remove(this.#entry)
     this.freeSlot()
   }

@@ -4,7 +4,7 @@ import { CANCELED, CallScope, SUCCEEDED } from '../../../src/calls/protocol/call
 
 it('a call ends once, and closes once when its last cleanup has settled', async () => {
   const events: unknown[] = []
-  const scope = new CallScope(() => events.push('closed'))
+  const scope = new CallScope({ scopeClosed: () => events.push('closed') })
   const [early, late] = [deferred(), deferred()]
   scope.onEnd(({ outcome }) => events.push(outcome))
   scope.onEnd(() => early.promise)

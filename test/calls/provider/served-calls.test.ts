@@ -87,7 +87,7 @@ it('reports a call that holds its slot 10 seconds after its end, but not one tha
 })
 
 it('logs canceled calls that keep running, and stops waiting for one that no limit bounds', async () => {
-  const { abandon, calls, clock, logged, node, stuck } = await setUp()
+  const { abandon, calls, clock, logged, stuck } = await setUp()
   await abandon('first')
   await abandon('second', 'rpc')
   expect(calls.running).toEqual(['worker.first', 'worker.second'])
