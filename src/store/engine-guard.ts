@@ -1,10 +1,10 @@
 import { every, type Timer } from '../base/clock.ts'
-import { TsunagiError } from '../base/errors.ts'
 import { wallClock } from '../base/timers.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
+import { notifyPeer } from '../node/notify-peer.ts'
 import type { ReadinessSource } from '../node/readiness.ts'
 import type { EngineStatus, StoreEngine } from './engine/engine.ts'
 import {
@@ -170,12 +170,7 @@ export class EngineGuard {
 
   #announce(node: string, identity = this.#identity): void {
     const message = tuple(STORE_TAG, ANNOUNCEMENT, packIdentity(identity))
-    try {
-      internalsOf(this.#host).linkTo(atom(node))?.send.sendToName(this.#process.pid, this.#processName, message)
-    } catch (error) {
-      // A connection that cannot take this message is about to close, and the next connection starts over.
-      if (!(error instanceof TsunagiError)) throw error
-    }
+    notifyPeer(internalsOf(this.#host), this.#process.pid, node, this.#processName, message)
   }
 
   #logMismatches(): void {

@@ -53,15 +53,18 @@ export class Capacity {
     })
   }
 
-  /** Call at least once per heartbeat. */
+  /** Call at least once per heartbeat. Only this method reports the condition, so that no write has to. */
   tick(now: number): void {
+    const { host, name, options } = this.#context
     this.#check()
+    if (this.#ownReason === undefined) return host.conditions.clear(FULL_STORE, name)
+    if (now - this.#announcedAt < options.heartbeat) return
 
     // Repeating the notice reaches the peers that have joined since.
-    if (this.#ownReason === undefined || now - this.#announcedAt < this.#context.options.heartbeat) return
     this.#announcedAt = now
     this.#announce()
-    this.#reportFull(this.#ownReason)
+    const advice = 'Reads and deletions still work. The store accepts data again as soon as it has room.'
+    host.conditions.report({ kind: FULL_STORE, subject: name, message: this.#ownReason, advice })
   }
 
   /** Call after each event loop turn that may have changed the store. */
@@ -85,16 +88,6 @@ export class Capacity {
     this.#context.host.conditions.clear(FULL_STORE, this.#context.name)
   }
 
-  #reportFull(description: string): void {
-    const { host, name } = this.#context
-    host.conditions.report({
-      kind: FULL_STORE,
-      subject: name,
-      message: description,
-      advice: 'Reads and deletions still work. The store accepts data again as soon as it has room.',
-    })
-  }
-
   #check(): void {
     const { size, bytes } = this.#replica.largestTable
     this.#checkedSize = size
@@ -108,8 +101,7 @@ export class Capacity {
     this.#updateReplica()
     if (!hasChanged) return
 
-    const { host, logger, name } = this.#context
-    host.conditions.clear(FULL_STORE, name)
+    const { logger, name } = this.#context
     if (reason === undefined) logger.info({ store: name }, `store ${name} has room to grow again on this node`)
     else logger.error({ store: name }, reason)
     this.#announce()

@@ -22,25 +22,23 @@ import type {
   SubmitOptions,
 } from '../../store/engine/engine.ts'
 import type { StorePlacements } from '../../store/engine/placement.ts'
-import type { StoreError } from '../../store/engine/store-error.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
 import { ValueDecoder } from '../../store/engine/stored-entry.ts'
 import { toFencingToken, type Version } from '../../store/engine/version.ts'
 import { Admission, isGuarded } from './admission.ts'
 import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { createReplica } from './create-replica.ts'
+import { Departure } from './departure.ts'
 import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
-import { logFullTransfer } from './full-transfer.ts'
+import { logFullTransfer, logLoaderChange, logYield } from './event-log.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
-import { logLoaderChange } from './loader-change.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
-import { closeOnExit, resignOnSignal } from './process-end.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
 import type { ReplicaAction } from './replication/log/actions.ts'
-import type { Configuration } from './replication/log/configuration.ts'
 import { CLEAR_MARKER } from './replication/log/log.ts'
 import type { ReplicaMessage, Request } from './replication/log/messages.ts'
 import { withoutSizeRecords } from './replication/log/size-records.ts'
@@ -50,7 +48,6 @@ import { standInsOf } from './stand-ins.ts'
 import { warnIfClockStands } from './standing-clock.ts'
 import { StoreFounder } from './store-founder.ts'
 import { Ticker, type TickerHost } from './ticker.ts'
-import { logYield, splitError } from './two-histories.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
 /** The engine has no options, so all callers share one factory. */
@@ -100,12 +97,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #capacity: Capacity
   readonly #quota: DiskQuota
   readonly #ticker: Ticker
+  readonly #departure: Departure
   readonly #standIns: StandInRequests
-  readonly #unregister: readonly (() => void)[]
   #stopWaitingForGate: (() => void) | undefined
   #isFlushDue = false
   #hasSaidBye = false
-  #configuration: Configuration | undefined
   /** A message has arrived since the last early flush: see `#flushSoon`. */
   #hasReceived = false
   #fakeClockCheck: Timer | undefined
@@ -131,12 +127,12 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const replica = createReplica(context, reader)
     this.#replica = replica
     const standInClosed = standInsOf(host).abort(context.name)
-    this.#standIns = new StandInRequests(context, replica)
     this.#admission = new Admission(context, reader)
     this.#changes = new ChangeQueue((change) => observer.change?.(change))
 
     this.#ticker = new Ticker(context.clock, replica, this.#tickerHost())
     this.#lifecycle = new StoreLifecycle(replica, this.#lifecycleHost(), context.clock.now())
+    this.#standIns = new StandInRequests(context, replica, this.#lifecycle)
     this.#waiters = new ReadyWaiters(context, this.#lifecycle, replica)
     this.#channel = new PeerChannel(context, replica, {
       handle: (event) => this.#handle(event),
@@ -172,6 +168,16 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       diskObstacle: () => this.#storage?.foundingObstacle,
     })
 
+    this.#departure = new Departure(context, replica, {
+      lifecycle: this.#lifecycle,
+      standIns: this.#standIns,
+      handle: (event) => this.#handle(event),
+      until: (isMet) => this.#waiters.until(isMet),
+      trackWrites: () => this.#calls.trackWrites(),
+      closeNow: () => this.#closeReplica(),
+      flushLinks: () => this.#channel.flushBeforeExit(),
+    })
+
     try {
       this.#open(standInClosed)
     } catch (error) {
@@ -182,10 +188,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     }
 
     if (!isStandIn) internalsOf(host).readiness.add(this)
-    this.#unregister = [
-      this.#joinShutdown(),
-      closeOnExit({ closeNow: () => this.#closeReplica(), flushLinks: () => this.#channel.flushBeforeExit() }),
-    ]
+    this.#departure.start()
   }
 
   get hasCaughtUp(): boolean {
@@ -204,7 +207,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   get failure(): StoreError | undefined {
     const { split } = this.#replica.lineage
-    return split === undefined ? undefined : splitError(this.#context.name, split, this.#storage?.splitRemedy)
+    if (split === undefined) return undefined
+    const what = `the store ${this.#context.name} is split, and stores never merge`
+    const remedy = this.#storage?.splitRemedy ?? 'Its copy is in memory: restart this node to discard it'
+    return new StoreError('ERR_STORE_SPLIT', `${what}: ${split}. ${remedy}`)
   }
 
   get lastFence(): number {
@@ -369,7 +375,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     if (this.#released !== undefined) return this.#released
     this.#stopWaitingForGate?.()
     this.#closeReplica()
-    for (const unregister of this.#unregister) unregister()
+    this.#departure.close()
     this.#founder.close()
     this.#fakeClockCheck?.cancel()
     this.#capacity.close()
@@ -385,22 +391,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#hasSaidBye = true
     this.#lifecycle.abort()
     this.#ticker.stop()
-    resignOnSignal(this.#resign, false)
+    this.#departure.update()
     this.#replica.close()
     this.#executeActions()
     this.#calls.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
     this.#readIndex.close(this.#closedError())
     this.#waiters.check()
-  }
-
-  readonly #resign = (): Promise<void> => {
-    this.#standIns.isNodeLeaving = true
-    this.#handle((now) => {
-      this.#replica.resign()
-      this.#standIns.update(now)
-    })
-    return this.#waiters.until(() => !this.#replica.status.isHandingOver && !this.#standIns.awaitsHeir)
   }
 
   /** Opens the directory, if any, once the node has found no incompatible peer, and its stand-in has closed. */
@@ -431,24 +428,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#fakeClockCheck = warnIfClockStands(this.#context, () => this.#lifecycle.isReady)
   }
 
-  #joinShutdown(): () => void {
-    const { shutdown } = internalsOf(this.#context.host)
-    let hasPendingWrites: (() => boolean) | undefined
-    return shutdown.add({
-      has: (kind) => this.#lifecycle.has(kind),
-      advance: (phase) => {
-        if (!shutdown.hasReached('drain')) return
-        // Later writes are not awaited, because code that never stops writing would use up the deadline.
-        if (phase === 'handover') hasPendingWrites ??= this.#calls.trackWrites()
-        this.#standIns.isNodeLeaving = true
-        this.#handle((now) => {
-          this.#lifecycle.handOver(shutdown.leftMs, hasPendingWrites?.())
-          this.#standIns.update(now)
-        })
-      },
-    })
-  }
-
   #lifecycleHost(): LifecycleHost {
     const { clock: nodeClock, initialDiscovery, shutdown } = internalsOf(this.#context.host)
     const { clock } = this.#context
@@ -477,7 +456,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         this.#fetcher.tick(now)
         this.#capacity.tick(now)
         this.#quota.update()
-        this.#votersChanged()
+        this.#departure.update()
         this.#standIns.update(now)
       },
       isQuiet: (now) => this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now),
@@ -534,16 +513,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#capacity.turnEnded()
     this.#calls.keepProcessAlive()
     this.#waiters.check(!this.#changes.isEmpty)
-    if (this.#replica.voters.configuration !== this.#configuration) this.#votersChanged()
-  }
-
-  #votersChanged(): void {
-    const { copy, hasVote, options, peers, voters } = this.#replica
-    this.#configuration = voters.configuration
-    const mayStandIn = options.durable && internalsOf(this.#context.host).siblings.some((name) => !peers.has(name))
-    const isElsewhere = mayStandIn || [...peers.values()].some((peer) => peer.profile.user !== options.profile.user)
-    const canMove = hasVote && !voters.configuration?.isFixed && !copy.isLeaving && !this.#isClosed
-    resignOnSignal(this.#resign, canMove && isElsewhere)
+    this.#departure.turnEnded()
   }
 
   #receive(peer: string, message: ReplicaMessage): void {

@@ -6,13 +6,14 @@
 //
 // `Need` is `spare` or `leaving`, or else the sender's `fingerprintData`: see {@link Need}.
 import type { Timer } from '../../base/clock.ts'
-import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { errorMessage } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { wallClock } from '../../base/timers.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
+import { notifyPeer } from '../../node/notify-peer.ts'
 import type { ReadinessSource } from '../../node/readiness.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { FUNCTION_PREFIX } from '../../store/engine/function-keys.ts'
@@ -29,7 +30,7 @@ const STARTUP_MS = 10_000
  * - `leaving`: its last one is about to go.
  * - `data`: it has no quorum, or cannot be founded, so the nodes that have a directory for it should open that.
  */
-type Need = 'spare' | 'leaving' | 'data'
+export type Need = 'spare' | 'leaving' | 'data'
 
 /** An engine without a store. */
 export interface StandIn {
@@ -105,7 +106,11 @@ export class StandIns implements ReadinessSource {
     // Other nodes cannot know where their application would put a store that has its own `directory`.
     if (peers.length === 0 || this.#provider?.placements.ownOptions(name).length !== 0) return
     const term = need === 'data' ? readFingerprints(options.directory as string) : atom(need)
-    this.#send(peers, tuple(name, options.heartbeat, options.lease, term))
+    const message = tuple(name, options.heartbeat, options.lease, term)
+    const internals = internalsOf(this.#host)
+    for (const peer of peers) {
+      if (internals.clusters.isMember(peer)) notifyPeer(internals, this.#process.pid, peer, STAND_INS, message)
+    }
   }
 
   #receive(peer: string, ...[store, heartbeat, lease, need]: readonly Term[]): void {
@@ -147,18 +152,6 @@ export class StandIns implements ReadinessSource {
     } catch (error) {
       // The peer keeps asking, and logs the outcome.
       logger.debug({ store: name, err: error }, `cannot stand in for store ${name}: ${errorMessage(error)}`)
-    }
-  }
-
-  #send(peers: readonly string[], message: Term): void {
-    const internals = internalsOf(this.#host)
-    for (const peer of peers.filter((name) => internals.clusters.isMember(name))) {
-      try {
-        internals.linkTo(atom(peer))?.send.sendToName(this.#process.pid, STAND_INS, message)
-      } catch (error) {
-        // A link that cannot take a message is about to close.
-        if (!(error instanceof TsunagiError)) throw error
-      }
     }
   }
 }

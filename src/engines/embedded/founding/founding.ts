@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import type { Timer } from '../../../base/clock.ts'
-import { errorMessage, TsunagiError } from '../../../base/errors.ts'
+import { errorMessage } from '../../../base/errors.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { hasCertainlyExited, PROCESS_FEATURE, processState, workerThreadId } from '../../../base/os-process.ts'
 import type { ServiceProcess } from '../../../erlang/process/service-process.ts'
@@ -8,6 +8,7 @@ import { atom, type Term } from '../../../erlang/term/index.ts'
 import { internalsOf } from '../../../node/internals.ts'
 import type { LocalNode } from '../../../node/local-node.ts'
 import type { NodeInternals } from '../../../node/node-internals.ts'
+import { notifyPeer } from '../../../node/notify-peer.ts'
 import type { StorePlacements } from '../../../store/engine/placement.ts'
 import { Backing, type BackingView } from './backing.ts'
 import { fingerprintData } from './data-fingerprints.ts'
@@ -78,9 +79,7 @@ const services = new WeakMap<NodeInternals, FoundingService>()
 /** Returns a node's founding service, which the first call starts. @throws TsunagiError `ERR_CLOSED` */
 export function foundingOf(host: LocalNode): FoundingService {
   const internals = internalsOf(host)
-  const service = services.get(internals) ?? new FoundingService(internals)
-  services.set(internals, service)
-  return service
+  return getOrAdd(services, internals, () => new FoundingService(internals))
 }
 
 /** Connects each store's {@link Backing} to the node. It also answers for the stores that the node has not opened. */
@@ -289,11 +288,6 @@ export class FoundingService {
   }
 
   #send(to: string, store: string, message: FoundingMessage): void {
-    try {
-      this.#internals.linkTo(atom(to))?.send.sendToName(this.#process.pid, FOUNDING, packFounding(store, message))
-    } catch (error) {
-      // A link that cannot take a message is about to close, and the next link makes up for what was lost.
-      if (!(error instanceof TsunagiError)) throw error
-    }
+    notifyPeer(this.#internals, this.#process.pid, to, FOUNDING, packFounding(store, message))
   }
 }
