@@ -1,26 +1,12 @@
 import { expect, it } from 'vitest'
 import { ReadIndex } from '../../../src/engines/embedded/read-index.ts'
-import type { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
-import { Version } from '../../../src/store/engine/version.ts'
+import { type Driver, only } from './replication/driver.ts'
+import { append, appended, at, entries, hello, put } from './replication/peer-messages.ts'
+import { startLeader, startVoter } from './replication/raft/driven-voter.ts'
 
-const version = (sequence: number) => new Version(1, 'a', sequence)
-
-function setUp() {
+function setUp(a: Driver) {
   const events: string[] = []
-  const replica = {
-    now: 0,
-    leader: 'a' as string | undefined,
-    options: { self: 'self', heartbeat: 1000 },
-    requests: { hasSent: (): boolean => true },
-    table: { lastApplied: version(5) },
-    peers: new Map([['follower', { client: 'follower#1' }]]),
-    election: {},
-    owners: { contacted() {} },
-    confirmedId: 0,
-    readIndexFor: (_: string, { id }: { id: number }): Version | undefined =>
-      id <= replica.confirmedId ? version(5) : undefined,
-  }
-  const index = new ReadIndex(replica as unknown as Replica, (to, message) => {
+  const index = new ReadIndex(a.replica, (to, message) => {
     if ('id' in message) events.push(`${message.id} to ${to}`)
   })
 
@@ -29,80 +15,124 @@ function setUp() {
       resolve: () => void events.push(`${name} done`),
       reject: () => void events.push(`${name} failed`),
     })
-  const reply = (from: string, id: number, sequence: number) =>
-    index.receive(from, { kind: 'read-index-reply', id, index: version(sequence) }, 0)
-  const advance = (change: Partial<typeof replica> = {}): string[] => {
-    Object.assign(replica, change)
+  const reply = (from: string, id: number, version: string) =>
+    index.receive(from, { kind: 'read-index-reply', id, index: at(version) }, a.now)
+  const advance = (): string[] => {
     index.advance()
     return events.splice(0)
   }
-  return { index, read, reply, advance }
+  const advanceAt = (now: number): string[] => {
+    a.tick(now - a.now)
+    return advance()
+  }
+  return { a, index, read, reply, advance, advanceAt }
+}
+
+/** `a` follows `b`, and has applied `1b:3`. */
+function setUpFollower() {
+  const a = startVoter()
+  a.receive('b', append('1b', '1b:3', { commitIndex: 3 }))
+  return setUp(a)
+}
+
+/** `a` leads. A read needs the answer of `c` to a heartbeat that was sent after the read began. */
+function setUpLoader() {
+  const scene = setUp(startLeader())
+  const { a, advance, index } = scene
+  let sentAt = 0
+  const note = (sent: ReturnType<Driver['flush']>): void => {
+    sentAt = only('append', sent).at(-1)?.sentAt ?? sentAt
+  }
+  const ask = (peer: string, ...ids: number[]): void => {
+    for (const id of ids) index.receive(peer, { kind: 'read-index', id }, a.now)
+    expect(advance()).toEqual([])
+  }
+  const sendHeartbeat = (): void => note(a.flush())
+  /** Answers the last heartbeat, which makes the loader send the next one if a read needs it. */
+  const confirm = (): string[] => {
+    note(a.receive('c', appended(4, sentAt)))
+    return advance()
+  }
+  return { ...scene, ask, sendHeartbeat, confirm }
 }
 
 it('a reply answers only the reads up to its own, which end once its entry is applied', () => {
-  const { index, read, reply, advance } = setUp()
+  const { a, index, read, reply, advance, advanceAt } = setUpFollower()
   for (const name of ['first', 'second', 'third']) read(name)
   advance()
-  reply('a', 2, 6)
-  expect([advance(), advance({ table: { lastApplied: version(6) } })]).toEqual([[], ['first done', 'second done']])
+  reply('b', 2, '1b:4')
+  expect(advance()).toEqual([])
+  a.receive('b', append('1b', '1b:3', { entries: entries('1b:4'), commitIndex: 4 }))
+  expect(advance()).toEqual(['first done', 'second done'])
 
   index.close(new Error('closed'))
-  expect(advance({ now: 5000 })).toEqual(['third failed'])
+  expect(advanceAt(4000)).toEqual(['third failed'])
 })
 
 it("a read asks once per heartbeat until it is aborted, and ignores a previous loader's replies", () => {
-  const { read, reply, advance } = setUp()
+  const { a, read, reply, advance, advanceAt } = setUpFollower()
   const caller = new AbortController()
   read('read', caller.signal)
-  expect([0, 999, 1000, 1999].map((now) => advance({ now }))).toEqual([['1 to a'], [], ['1 to a'], []])
+  expect([0, 999, 1000, 1999].map(advanceAt)).toEqual([['1 to b'], [], ['1 to b'], []])
 
-  reply('a', 1, 5)
-  expect(advance({ leader: 'b' })).toEqual(['1 to b'])
-  reply('a', 1, 5)
+  reply('b', 1, '1b:3')
+  a.receive('c', append('2c', '1b:3', { commitIndex: 3 }))
+  expect(advance()).toEqual(['1 to c'])
+  reply('b', 1, '1b:3')
   expect(advance()).toEqual([])
   caller.abort()
-  expect(advance({ now: 5000 })).toEqual([])
+  expect(advanceAt(4000)).toEqual([])
 })
 
 it('a loader answers a steady stream of requests, and drops them when their follower restarts', () => {
-  const { index, advance } = setUp()
-  const ask = (...ids: number[]): void => {
-    for (const id of ids) index.receive('follower', { kind: 'read-index', id }, 0)
-  }
+  const { a, ask, sendHeartbeat, confirm, advance } = setUpLoader()
+  ask('b', 1)
+  sendHeartbeat()
+  ask('b', 2, 3)
+  expect([confirm(), advance()]).toEqual([['1 to b'], []])
+  ask('b', 4)
+  expect([confirm(), confirm(), advance()]).toEqual([['3 to b'], ['4 to b'], []])
 
-  ask(1, 2, 3)
-  expect([advance({ confirmedId: 1 }), advance()]).toEqual([['1 to follower'], []])
-  ask(4)
-  expect([advance({ confirmedId: 3 }), advance({ confirmedId: 4 }), advance()]).toEqual([
-    ['3 to follower'],
-    ['4 to follower'],
-    [],
-  ])
-  ask(5)
-  expect(advance({ confirmedId: 5, peers: new Map([['follower', { client: 'follower#2' }]]) })).toEqual([])
+  ask('b', 5)
+  sendHeartbeat()
+  a.receive('b', hello('b', { client: 'b#2' }))
+  expect(confirm()).toEqual([])
 })
 
-it.each([
-  ['a loader is known', { leader: undefined }],
-  ["this node's earlier writes are sent", { requests: { hasSent: () => false } }],
-])('a read asks nobody until %s', (_, obstacle) => {
-  const { read, advance } = setUp()
+it('a read asks nobody until a loader is known', () => {
+  const { a, read, advance } = setUp(startVoter())
   read('read')
-  expect(advance(obstacle)).toEqual([])
-  expect(advance({ leader: 'a', requests: { hasSent: () => true } })).toEqual(['1 to a'])
+  expect(advance()).toEqual([])
+  a.receive('b', append('1b', '1b:3'))
+  expect(advance()).toEqual(['1 to b'])
+})
+
+it("a read asks nobody until this node's earlier writes are sent", () => {
+  const { a, read, advance } = setUpFollower()
+  a.replica.requests.submit(1, put('key'), { durability: 'majority' })
+  read('read')
+  expect(advance()).toEqual([])
+  a.flush()
+  expect(advance()).toEqual(['1 to b'])
 })
 
 it("a loader's own read waits for its confirmation without a message, and asks the next loader after a failover", () => {
-  const { read, advance } = setUp()
+  const { a, read, advance, sendHeartbeat, confirm } = setUpLoader()
   read('first')
+  expect(advance()).toEqual([])
+  sendHeartbeat()
   read('second')
-  expect([advance({ leader: 'self' }), advance({ confirmedId: 1 })]).toEqual([[], ['first done']])
-  expect(advance({ leader: 'a' })).toEqual(['2 to a'])
+  expect(confirm()).toEqual(['first done'])
+
+  a.receive('c', append('3c', '2a:4', { termStart: 5 }))
+  expect(advance()).toEqual(['2 to c'])
 })
 
 it('a loader ignores strangers and repeated requests, and does not hide an old request behind an unconfirmed one', () => {
-  const { index, advance } = setUp()
-  index.receive('stranger', { kind: 'read-index', id: 1 }, 0)
-  for (const id of [1, 3, 2]) index.receive('follower', { kind: 'read-index', id }, 0)
-  expect([0, 1, 3].map((confirmedId) => advance({ confirmedId }))).toEqual([[], ['1 to follower'], ['3 to follower']])
+  const { ask, sendHeartbeat, confirm } = setUpLoader()
+  ask('stranger', 1)
+  ask('b', 1)
+  sendHeartbeat()
+  ask('b', 3, 2)
+  expect([confirm(), confirm()]).toEqual([['1 to b'], ['3 to b']])
 })
