@@ -921,73 +921,6 @@ function joinTime() {
 	if (day > 28 && days >= monthStart(year, month + 1)) return void 0;
 	return days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1e3 + (microsecond / 1e3 | 0);
 }
-// src/base/maps.ts
-function getOrAdd(map, key, make) {
-	let value = map.get(key);
-	if (value === void 0) {
-		value = make();
-		map.set(key, value);
-	}
-	return value;
-}
-// src/erlang/term/error-values.ts
-var STANDARD_ERRORS = [
-	AggregateError,
-	EvalError,
-	RangeError,
-	ReferenceError,
-	SyntaxError,
-	TypeError,
-	URIError
-];
-var RESERVED_FIELDS = new Set([
-	"name",
-	"message",
-	"code",
-	"cause",
-	"stack",
-	"__proto__",
-	"constructor"
-]);
-function aggregatedErrors(error) {
-	const { name, errors } = error;
-	return (error instanceof AggregateError || name === "AggregateError") && Array.isArray(errors) ? errors : void 0;
-}
-function createError(Class, parts) {
-	const { code, cause, errors, fields } = parts;
-	const name = typeof parts.name === "string" ? parts.name : "Error";
-	const message = typeof parts.message === "string" ? parts.message : "";
-	const { stackTraceLimit } = Error;
-	Reflect.set(Error, "stackTraceLimit", void 0);
-	const error = Class === DOMException ? new DOMException(message, name) : Reflect.construct(Error, [message], Class);
-	Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-	const define = (key, value, enumerable) => {
-		Object.defineProperty(error, key, {
-			value,
-			enumerable,
-			writable: true,
-			configurable: true
-		});
-	};
-	define("name", name, false);
-	define("stack", message === "" ? name : `${name}: ${message}`, false);
-	if (typeof code === "string" || typeof code === "number") define("code", code, true);
-	if (cause !== void 0) define("cause", cause, false);
-	if (error instanceof AggregateError) define("errors", Array.isArray(errors) ? errors : [], false);
-	for (const [key, field] of Object.entries(isPlainObject(fields) ? fields : {})) if (!RESERVED_FIELDS.has(key) && !hasMethod(Class, key)) define(key, removeProtoKeys(field), true);
-	return error;
-}
-function hasMethod(Class, key) {
-	for (let level = Class.prototype; level !== null; level = Object.getPrototypeOf(level)) if (typeof Object.getOwnPropertyDescriptor(level, key)?.value === "function") return true;
-	return false;
-}
-function removeProtoKeys(value) {
-	if (isPlainObject(value)) {
-		Reflect.deleteProperty(value, "__proto__");
-		for (const item of Object.values(value)) removeProtoKeys(item);
-	} else if (Array.isArray(value) || node_util.types.isMap(value) || node_util.types.isSet(value)) for (const item of value) removeProtoKeys(item);
-	return value;
-}
 // src/erlang/term/errors.ts
 var DecodeError = class DecodeError extends TsunagiError {
 	offset;
@@ -1351,6 +1284,149 @@ function* paired(pairs, between) {
 		yield [",", key];
 		yield [between, value];
 	}
+}
+// src/erlang/term/identifiers.ts
+var Identifier = class {
+	nodeAtom;
+	creation;
+	constructor(node, creation) {
+		this.nodeAtom = typeof node === "string" ? atom(node) : node;
+		this.creation = creation;
+	}
+	get node() {
+		return this.nodeAtom.name;
+	}
+	toString() {
+		const [kind, numbers] = this.parts;
+		return `#${kind}<${quoteAtom(this.nodeAtom.name)}.${numbers}/${this.creation}>`;
+	}
+	toJSON() {
+		return this.toString();
+	}
+	[node_util.inspect.custom]() {
+		return this.toString();
+	}
+	[printed]() {
+		return this.toString();
+	}
+};
+var Pid = class Pid extends Identifier {
+	static {
+		brandClass(Pid, "Pid");
+	}
+	id;
+	serial;
+	constructor(node, id, serial, creation) {
+		super(node, creation);
+		this.id = id;
+		this.serial = serial;
+	}
+	get key() {
+		return `${this.id}.${this.serial}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other === this || other instanceof Pid && other.id === this.id && other.serial === this.serial && other.creation === this.creation && other.nodeAtom === this.nodeAtom;
+	}
+	get parts() {
+		return ["Pid", `${this.id}.${this.serial}`];
+	}
+};
+var Port = class Port extends Identifier {
+	static {
+		brandClass(Port, "Port");
+	}
+	id;
+	constructor(node, id, creation) {
+		super(node, creation);
+		this.id = id;
+	}
+	get key() {
+		return `${this.id}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other instanceof Port && other.key === this.key;
+	}
+	get parts() {
+		return ["Port", `${this.id}`];
+	}
+};
+var Reference = class Reference extends Identifier {
+	static {
+		brandClass(Reference, "Reference");
+	}
+	words;
+	constructor(node, words, creation) {
+		if (words.length < 1 || words.length > 5) throw new RangeError(`a reference has 1 to 5 words, got ${words.length}`);
+		super(node, creation);
+		this.words = words;
+	}
+	get key() {
+		return `${this.words.join(".")}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other === this || other instanceof Reference && other.key === this.key;
+	}
+	get parts() {
+		return ["Ref", this.words.join(".")];
+	}
+};
+// src/erlang/term/error-values.ts
+var STANDARD_ERRORS = [
+	AggregateError,
+	EvalError,
+	RangeError,
+	ReferenceError,
+	SyntaxError,
+	TypeError,
+	URIError
+];
+var RESERVED_FIELDS = new Set([
+	"name",
+	"message",
+	"code",
+	"cause",
+	"stack",
+	"__proto__",
+	"constructor"
+]);
+function aggregatedErrors(error) {
+	const { name, errors } = error;
+	return (error instanceof AggregateError || name === "AggregateError") && Array.isArray(errors) ? errors : void 0;
+}
+function createError(Class, parts) {
+	const { code, cause, errors, fields } = parts;
+	const name = typeof parts.name === "string" ? parts.name : "Error";
+	const message = typeof parts.message === "string" ? parts.message : "";
+	const { stackTraceLimit } = Error;
+	Reflect.set(Error, "stackTraceLimit", void 0);
+	const error = Class === DOMException ? new DOMException(message, name) : Reflect.construct(Error, [message], Class);
+	Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+	const define = (key, value, enumerable) => {
+		Object.defineProperty(error, key, {
+			value,
+			enumerable,
+			writable: true,
+			configurable: true
+		});
+	};
+	define("name", name, false);
+	define("stack", message === "" ? name : `${name}: ${message}`, false);
+	if (typeof code === "string" || typeof code === "number") define("code", code, true);
+	if (cause !== void 0) define("cause", cause, false);
+	if (error instanceof AggregateError) define("errors", Array.isArray(errors) ? errors : [], false);
+	for (const [key, field] of Object.entries(isPlainObject(fields) ? fields : {})) if (!RESERVED_FIELDS.has(key) && !hasMethod(Class, key)) define(key, removeProtoKeys(field), true);
+	return error;
+}
+function hasMethod(Class, key) {
+	for (let level = Class.prototype; level !== null; level = Object.getPrototypeOf(level)) if (typeof Object.getOwnPropertyDescriptor(level, key)?.value === "function") return true;
+	return false;
+}
+function removeProtoKeys(value) {
+	if (isPlainObject(value)) {
+		Reflect.deleteProperty(value, "__proto__");
+		for (const item of Object.values(value)) removeProtoKeys(item);
+	} else if (Array.isArray(value) || node_util.types.isMap(value) || node_util.types.isSet(value)) for (const item of value) removeProtoKeys(item);
+	return value;
 }
 // src/erlang/term/encode-limits.ts
 var BUFFER_LIMITS = {
@@ -1843,25 +1919,27 @@ function text(field) {
 	if (typeof field === "string") return field;
 	return isBytes(field) ? asBuffer(field).toString("utf8") : void 0;
 }
-// src/erlang/term/ecto-records.ts
+// src/erlang/term/labeled-maps.ts
 var ORIGIN = Symbol.for("tsunagi.elixir");
 var LABEL_START = "__meta__	";
 var DIGIT_NINE = 57;
-var MAX_SCHEMAS = 1e4;
-var seenRecords = sharedAcrossCopies("records.1", () => ({
-	any: false,
-	prefixes: new Map()
+var MAX_UNWATCHED_LABELS = 1e4;
+var seenLabels = sharedAcrossCopies("labels.1", () => ({
+	last: void 0,
+	watcher: void 0,
+	unwatched: new Map()
 }));
-function noteRecord({ 0: module, 3: prefix }) {
-	seenRecords.any = true;
-	if (prefix === "nil" || seenRecords.prefixes.size >= MAX_SCHEMAS) return;
-	const prefixes = getOrAdd(seenRecords.prefixes, module, () => new Set());
-	if (prefixes.size < 2) prefixes.add(prefix);
+function noteLabel(label) {
+	const { last, watcher, unwatched } = seenLabels;
+	if (last !== void 0 && isSameLabel(last, label)) return;
+	seenLabels.last = label;
+	if (watcher !== void 0) watcher(label);
+	else if (unwatched.size < MAX_UNWATCHED_LABELS) unwatched.set(label.join("	"), label);
 }
-function recordMeta(value) {
-	return seenRecords.any ? value[ORIGIN]?.meta : void 0;
+function labelOf(value) {
+	return seenLabels.last === void 0 ? void 0 : value[ORIGIN]?.meta;
 }
-function recordOutline(value) {
+function carriedOutline(value) {
 	return value[ORIGIN]?.outline;
 }
 var recentOrigins = new Map();
@@ -1870,7 +1948,7 @@ var MAX_SHARED_OUTLINE_CHARACTERS = 2048;
 function originFor(meta, outline) {
 	if (outline !== void 0 && outline.length > MAX_SHARED_OUTLINE_CHARACTERS) return createOrigin(meta, outline);
 	const recent = recentOrigins.get(outline);
-	if (recent?.meta !== void 0 && isSameMeta(recent.meta, meta)) return recent;
+	if (recent?.meta !== void 0 && isSameLabel(recent.meta, meta)) return recent;
 	if (recentOrigins.size >= MAX_RECENT_ORIGINS) recentOrigins.clear();
 	const origin = createOrigin(meta, outline);
 	recentOrigins.set(outline, origin);
@@ -1882,22 +1960,22 @@ function createOrigin(meta, outline) {
 	Object.defineProperty(origin, Symbol.toStringTag, { value: "Origin" });
 	return Object.freeze(origin);
 }
-function isSameMeta(a, b) {
+function isSameLabel(a, b) {
 	return a === b || a[0] === b[0] && a[1] === b[1] && a[2] === b[2] && a[3] === b[3];
 }
-function setRecordMeta(value, meta, outline) {
+function setLabel(value, meta, outline) {
 	const labeled = value;
 	labeled[ORIGIN] = originFor(meta, outline);
 	return value;
 }
-function copyRecordMeta(source, rebuilt) {
-	const meta = recordMeta(source);
-	return meta === void 0 ? rebuilt : setRecordMeta(rebuilt, meta, recordOutline(source));
+function copyLabel(source, rebuilt) {
+	const meta = labelOf(source);
+	return meta === void 0 ? rebuilt : setLabel(rebuilt, meta, carriedOutline(source));
 }
 var lastWritten;
 var lastRead;
-function recordLabel(meta) {
-	if (lastWritten === void 0 || !isSameMeta(lastWritten.meta, meta)) lastWritten = {
+function labelKey(meta) {
+	if (lastWritten === void 0 || !isSameLabel(lastWritten.meta, meta)) lastWritten = {
 		meta: [...meta],
 		label: atom(LABEL_START + meta.join("	"))
 	};
@@ -1921,112 +1999,27 @@ function parseLabel(label) {
 function keyName(key) {
 	return typeof key === "string" ? key : atomName(key) ?? "";
 }
-var copiedFields = new WeakMap();
+var origins = new WeakMap();
 function noteField(key, value, outline) {
-	if (typeof value === "object" && value !== null && outline && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
+	if (typeof value === "object" && value !== null && outline && !isAtom(value)) origins.set(value, [outline, String(key)]);
 }
 function noteFields(record) {
-	const outline = recordOutline(record);
+	const outline = carriedOutline(record);
 	if (outline !== void 0) for (const [key, value] of record instanceof Map ? record : Object.entries(record)) noteField(key, value, outline);
 	return record;
 }
-function restoreRecord(map) {
+function restoreLabel(map) {
 	const label = (map instanceof Map ? [...map.keys()] : Object.keys(map)).find((key) => keyName(key).startsWith(LABEL_START));
 	const meta = parseLabel(keyName(label));
 	if (meta === void 0) return map;
-	noteRecord(meta);
+	noteLabel(meta);
 	const get = (key) => map instanceof Map ? map.get(key) : Reflect.get(map, key);
 	const outline = text(get(label));
 	const { [keyName(label)]: _outline, ...fields } = map;
 	const record = map instanceof Map ? new Map([...map].filter(([key]) => key !== label)) : fields;
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
-	return noteFields(setRecordMeta(record, meta, outline));
+	return noteFields(setLabel(record, meta, outline));
 }
-// src/erlang/term/identifiers.ts
-var Identifier = class {
-	nodeAtom;
-	creation;
-	constructor(node, creation) {
-		this.nodeAtom = typeof node === "string" ? atom(node) : node;
-		this.creation = creation;
-	}
-	get node() {
-		return this.nodeAtom.name;
-	}
-	toString() {
-		const [kind, numbers] = this.parts;
-		return `#${kind}<${quoteAtom(this.nodeAtom.name)}.${numbers}/${this.creation}>`;
-	}
-	toJSON() {
-		return this.toString();
-	}
-	[node_util.inspect.custom]() {
-		return this.toString();
-	}
-	[printed]() {
-		return this.toString();
-	}
-};
-var Pid = class Pid extends Identifier {
-	static {
-		brandClass(Pid, "Pid");
-	}
-	id;
-	serial;
-	constructor(node, id, serial, creation) {
-		super(node, creation);
-		this.id = id;
-		this.serial = serial;
-	}
-	get key() {
-		return `${this.id}.${this.serial}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other === this || other instanceof Pid && other.id === this.id && other.serial === this.serial && other.creation === this.creation && other.nodeAtom === this.nodeAtom;
-	}
-	get parts() {
-		return ["Pid", `${this.id}.${this.serial}`];
-	}
-};
-var Port = class Port extends Identifier {
-	static {
-		brandClass(Port, "Port");
-	}
-	id;
-	constructor(node, id, creation) {
-		super(node, creation);
-		this.id = id;
-	}
-	get key() {
-		return `${this.id}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other instanceof Port && other.key === this.key;
-	}
-	get parts() {
-		return ["Port", `${this.id}`];
-	}
-};
-var Reference = class Reference extends Identifier {
-	static {
-		brandClass(Reference, "Reference");
-	}
-	words;
-	constructor(node, words, creation) {
-		if (words.length < 1 || words.length > 5) throw new RangeError(`a reference has 1 to 5 words, got ${words.length}`);
-		super(node, creation);
-		this.words = words;
-	}
-	get key() {
-		return `${this.words.join(".")}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other === this || other instanceof Reference && other.key === this.key;
-	}
-	get parts() {
-		return ["Ref", this.words.join(".")];
-	}
-};
 // src/erlang/term/utf8.ts
 var MAX_SHORT_BYTES = 12;
 var MAX_UNVALIDATED_BYTES = 256;
@@ -2297,9 +2290,9 @@ var Decoder = class {
 			this.skip(5);
 			const pairs = this.u32();
 			const meta = pairs > 0 && this.#maps === "auto" ? this.#peekLabel() : void 0;
-			if (meta !== void 0) return this.#ectoRecord(meta, pairs, depth);
+			if (meta !== void 0) return this.#labeledMap(meta, pairs, depth);
 			const map = this.#map(pairs, depth);
-			return isMapLike(map) ? restoreRecord(map) : map;
+			return isMapLike(map) ? restoreLabel(map) : map;
 		}
 		if (kind === 109 && this.#binaries !== "string") return this.#markedBinary(this.u32(), hasSecondMark);
 		this.position--;
@@ -2567,7 +2560,7 @@ var Decoder = class {
 		this.position = position;
 		return key && parseLabel(key.name);
 	}
-	#ectoRecord(meta, pairs, depth) {
+	#labeledMap(meta, pairs, depth) {
 		this.#checkCount(pairs, 2, depth);
 		const label = this.atom();
 		const outline = text(this.#term(depth + 1));
@@ -2575,7 +2568,7 @@ var Decoder = class {
 		let seenKeys = 0;
 		while (--pairs > 0) {
 			const kind = this.bytes[this.position];
-			if (!isAtomTag(kind)) return restoreRecord(this.#fillMap(toMap({
+			if (!isAtomTag(kind)) return restoreLabel(this.#fillMap(toMap({
 				[label.name]: outline,
 				...fields
 			}), pairs, depth));
@@ -2588,8 +2581,8 @@ var Decoder = class {
 			else fields[key.name] = value;
 			if (typeof value === "object") noteField(key.name, value, outline);
 		}
-		noteRecord(meta);
-		return setRecordMeta(fields, meta, outline);
+		noteLabel(meta);
+		return setLabel(fields, meta, outline);
 	}
 	#keyMarked(pairs, depth) {
 		const type = pairs === 4 ? this.#registeredType() : void 0;
@@ -2742,7 +2735,7 @@ function convertObject(value, step, parent) {
 		const item = convert(value[key], key, `.${key}`, current);
 		if (item !== void 0) setProperty(result, key, item);
 	}
-	return copyRecordMeta(value, result);
+	return copyLabel(value, result);
 }
 function convertMap(map, current) {
 	const result = new Map();
@@ -2888,6 +2881,15 @@ function hasFields(value, builtIn) {
 	}
 	const last = Object.keys(value).at(-1);
 	return last !== void 0 && !(Array.isArray(value) && /^\d+$/.test(last));
+}
+// src/base/maps.ts
+function getOrAdd(map, key, make) {
+	let value = map.get(key);
+	if (value === void 0) {
+		value = make();
+		map.set(key, value);
+	}
+	return value;
 }
 function floatValue(value) {
 	if (value instanceof Float) return value.value;
@@ -3340,11 +3342,11 @@ var Encoder = class {
 		}
 		out.patch32(at - 4, out.position - out.start - at);
 	}
-	#ectoRecord(value, depth) {
-		const meta = this.markBytes ? recordMeta(value) : void 0;
+	#labeledMap(value, depth) {
+		const meta = this.markBytes ? labelOf(value) : void 0;
 		if (meta === void 0) return false;
-		const label = recordLabel(meta);
-		const outline = recordOutline(value);
+		const label = labelKey(meta);
+		const outline = carriedOutline(value);
 		this.#mark(3);
 		if (isMap(value)) this.#pairs(new Map([
 			[label, outline],
@@ -3440,7 +3442,7 @@ var Encoder = class {
 	}
 	#plain(value, depth, label) {
 		rejectIterable(value);
-		if (seenRecords.any && label === void 0 && this.#ectoRecord(value, depth)) return;
+		if (seenLabels.last !== void 0 && label === void 0 && this.#labeledMap(value, depth)) return;
 		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth + ANY_KEYS_EXTRA_DEPTH);
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
@@ -3451,7 +3453,7 @@ var Encoder = class {
 		if (label !== void 0) {
 			pairs++;
 			this.atom(label, true);
-			this.#term(recordOutline(value), depth + 1);
+			this.#term(carriedOutline(value), depth + 1);
 		}
 		let keysWellFormed = true;
 		for (const key in value) {
@@ -3468,7 +3470,7 @@ var Encoder = class {
 		out.patch32(at + 1, pairs);
 	}
 	#map(value, depth) {
-		if (this.#ectoRecord(value, depth)) return;
+		if (this.#labeledMap(value, depth)) return;
 		if (hasOnlyAtomKeys(value) && (this.#isExact || this.marks === "all" && !UnmarkedMaps.has(value))) this.#mark(2);
 		this.#pairs(value, depth);
 	}

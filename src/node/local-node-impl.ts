@@ -339,7 +339,6 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     modules: Modules & ModuleErrors<Modules>,
     options?: NoInfer<ExposeModulesOptions<Modules>>,
   ): ModulesExposure
-  // The most common form comes last, here and in `proxy`: TypeScript 7 explains only why the last overload has failed.
   expose(module: string | object, second?: object, options?: ExposeOptions): Exposure | ModulesExposure {
     this.#assertOpen()
     if (typeof module === 'object') return this.#services.modules.expose(module, second)
