@@ -27,6 +27,9 @@ export interface MessageStream<T = Term> extends Subscription, AsyncIterableIter
    * subscription's own iterator.
    */
   deliveries(): AsyncGenerator<Delivery, void, undefined>
+
+  /** Closes the subscription, as leaving a loop does. */
+  return(): Promise<IteratorResult<T, undefined>>
 }
 
 export class MessageStreamImpl<T = Term> extends SubscriptionImpl implements MessageStream<T> {
