@@ -43,7 +43,8 @@ export const seenLabels: SeenLabels = sharedAcrossCopies<SeenLabels>('labels.1',
 
 export function noteLabel(label: Label): void {
   const { last, watcher, unwatched } = seenLabels
-  if (last !== undefined && isSameLabel(last, label)) return
+  // The rows of a decoded list share one label.
+  if (label === last) return
   seenLabels.last = label
   if (watcher !== undefined) watcher(label)
   else if (unwatched.size < MAX_UNWATCHED_LABELS) unwatched.set(label.join('\t'), label)
