@@ -1931,7 +1931,7 @@ var seenLabels = sharedAcrossCopies("labels.1", () => ({
 }));
 function noteLabel(label) {
 	const { last, watcher, unwatched } = seenLabels;
-	if (last !== void 0 && isSameLabel(last, label)) return;
+	if (label === last) return;
 	seenLabels.last = label;
 	if (watcher !== void 0) watcher(label);
 	else if (unwatched.size < MAX_UNWATCHED_LABELS) unwatched.set(label.join("	"), label);
