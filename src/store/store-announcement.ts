@@ -24,8 +24,7 @@ export class StoreAnnouncement {
     const internals = internalsOf(host)
     this.#core = core
     this.#pid = pid
-    // A test run has its own data, under `shop/test`. The rest of its tag only limits discovery.
-    this.#group = tuple(atom(core.options.name), internals.clusters.tag.split('/', 2).join('/'))
+    this.#group = tuple(atom(core.options.name), internals.clusters.label)
 
     core.onClose(
       internals.follow({

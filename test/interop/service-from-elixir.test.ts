@@ -176,6 +176,25 @@ describeOtp(
       expect(await forward('{"Rom", "a", :note, []}')).toContain('ERR_NOT_FOUND')
     })
 
+    it('refuses an actor call if two clusters host the class, unless it names a node', async () => {
+      class Counter extends Actor {
+        state = { count: 0 }
+        add(): number {
+          return ++this.state.count
+        }
+      }
+      for (const cluster of ['shop', 'admin']) {
+        const host = await scene.node({ cluster, connectTo: elixir.name })
+        instances.push(host)
+        await host.hostActors({ Counter })
+      }
+      await sees(elixir, 'length(Tsunagi.RPC.actor_hosts("Counter"))', '2')
+
+      const add = (options: string) => elixir.eval(`Tsunagi.RPC.call_actor("Counter", "a", :add, [], ${options})`)
+      expect(await add('timeout: 30_000')).toMatch(/:unavailable.*the clusters admin\S* and shop\S* both host/s)
+      expect(await add(`timeout: 30_000, node: :"${instances[0]?.name}"`)).toBe('{:ok, 1}')
+    })
+
     it('waits for an instance until the timeout', async () => {
       expect(await call(':quote, [], timeout: 30')).toBe(':unavailable')
       const waiting = call(':quote, [], timeout: :infinity')

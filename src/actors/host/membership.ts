@@ -10,6 +10,7 @@ import type { ActorHost } from './host.ts'
 import { HostLock } from './host-lock.ts'
 import { ageGroup, hostsStartedAfter } from './rebalancer.ts'
 
+const CLUSTER = atom('cluster')
 const IN_GRACE_PERIOD = tuple(atom('grace_period'))
 
 /**
@@ -81,6 +82,13 @@ export class Membership implements DepartureEnvironment {
     // From then on, the departure decides which classes are offered.
     if (departure.isPastGrace) return
 
+    // A BEAM node must know the cluster by the time it sees a class.
+    if (this.#startedAt === undefined) {
+      this.#setMember(
+        tuple(CLUSTER, this.#node.clusters.label, this.#store.core.engine.status().server?.id ?? ''),
+        true,
+      )
+    }
     for (const name of classes.keys()) this.#setMember(name, hasLock)
     this.#startedAt ??= Math.floor(environment.wallClock())
     this.#setMember(ageGroup(this.#startedAt), true)

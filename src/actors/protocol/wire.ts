@@ -15,6 +15,7 @@
 // Hosts join these groups in the `tsunagi_actor_hosts` scope of `pg`:
 //
 //   one group per class              the host runs that class
+//   {cluster, Name, StoreId}         whose actors these are, for BEAM nodes. `StoreId` is empty unless on a server
 //   {since, UnixMs}                  when the host started, by its own clock
 //   {grace_period}                   the host waits for background work before it leaves
 //   {task, Class, Name, IsDefined}   whether the host's code defines a task that it has met

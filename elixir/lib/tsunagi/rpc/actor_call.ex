@@ -35,10 +35,26 @@ defmodule Tsunagi.RPC.ActorCall do
 
   # `lost` is the error of an earlier attempt that may have run.
   defp dispatch(%{group: {_, class}} = call, lane, lost) do
-    case Instances.await(fn -> hosts(call) end, call.deadline) do
-      nil -> {:error, lost || Error.unavailable(class, call.node)}
-      host -> attempt(call, lane, host, lost)
+    host = Instances.await(fn -> hosts(call) end, call.deadline)
+
+    cond do
+      host == nil -> {:error, lost || Error.unavailable(class, call.node)}
+      clusters = rival_clusters(call) -> {:error, lost || Error.ambiguous(class, clusters)}
+      true -> attempt(call, lane, host, lost)
     end
+  end
+
+  # Two clusters have separate actors with the same ids, unless they keep them in the same store on a server.
+  defp rival_clusters(%{group: {scope, _}} = call) do
+    hosts = hosts(call)
+
+    clusters =
+      for {:cluster, name, store} = group <- :pg.which_groups(scope),
+          Enum.any?(:pg.get_members(scope, group), &(&1 in hosts)),
+          do: {name, store}
+
+    rivals = for {a, store} <- clusters, {b, other} <- clusters, a < b, store == "" or store != other, do: {a, b}
+    List.first(rivals)
   end
 
   defp attempt(call, lane, host, lost) do

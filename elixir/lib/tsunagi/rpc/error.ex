@@ -5,7 +5,7 @@ defmodule Tsunagi.RPC.Error do
     * `:thrown` - the function threw. `value` is the thrown term, and a JavaScript error also sets `name` and `code`.
     * `:timeout` - no result arrived in time. The function may still be running.
     * `:exited` - the instance stopped or disconnected during the call. The function may have run.
-    * `:unavailable` - no instance appeared in time. The function did not run.
+    * `:unavailable` - no instance appeared in time, or several clusters host the actor's class. The function did not run.
     * `:undefined` - no instance has the function. The function did not run.
     * `:overloaded` - every instance rejected the call. The function did not run.
   """
@@ -27,6 +27,17 @@ defmodule Tsunagi.RPC.Error do
     subject = if node, do: "no connected node named #{node}", else: "no node"
     offer = if is_binary(name), do: "hosts the actor class #{name}", else: "exposes #{inspect(name)}"
     %__MODULE__{reason: :unavailable, message: "#{subject} #{offer}"}
+  end
+
+  @doc false
+  @spec ambiguous(String.t(), {String.t(), String.t()}) :: t
+  def ambiguous(class, {a, b}) do
+    [a, b] = for name <- [a, b], do: if(name == "", do: "(unnamed)", else: name)
+
+    message =
+      "the clusters #{a} and #{b} both host the actor class #{class}: rename one class, or pass the :node option"
+
+    %__MODULE__{reason: :unavailable, message: message}
   end
 
   # Converts a host's error reply. A method can throw any code, so no code proves that the method did not run.
