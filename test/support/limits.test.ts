@@ -118,11 +118,8 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'pubsub/pubsub',
     'drops the newest message, the oldest, or closes when its buffer is full',
   ],
-  'Unread items per stream': ['calls/streams/streams', 'widens the window in items, but not in bytes'],
-  'Unread bytes per stream': [
-    'calls/streams/read-ahead-bytes',
-    'with $options, a result runs $results chunks of $bytes bytes ahead',
-  ],
+  'Unread items': ['calls/streams/read-ahead', 'stays within $options, however fast its reader is'],
+  'Unread bytes': ['calls/streams/read-ahead', 'stays within $options, however fast its reader is'],
   Viewers: ['observe/http/security', 'cap the number of viewers, and ask additional viewers to retry later'],
   'Time without using a session': ['observe/http/sessions', 'expires 12 hours after its last request for %s'],
   'Buffer per viewer': [
