@@ -103,7 +103,7 @@ describe('the queues of several nodes', () => {
     await all.jobs.add('slow', {})
     await expect.poll(() => starts, SOON).toEqual(['1'])
     const back = new Promise((resolve) => all.first.once('nodeup', resolve))
-    all.first.disconnect(all.user.name)
+    await all.first.disconnect(all.user.name)
     await all.user.connect(all.first.name)
     await back
     gate.resolve()
