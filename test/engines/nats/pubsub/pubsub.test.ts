@@ -584,6 +584,8 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await run(node, (options: NatsOptions) => nats({ ...options, servers: [scene.server.address] }), 'secret')
     const pubsub = node.pubsub('MyApp.PubSub')
     await pubsub.ready({ timeout: patience })
+    expect(pubsub.engine).toBe('nats')
+    expect(() => pubsub.broadcast('sensors', 1, { retain: true })).toThrow('retained values')
   })
 
   it('needs only the permissions in docs/operate/nats.md', async () => {
