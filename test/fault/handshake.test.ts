@@ -163,7 +163,7 @@ describe('a peer that this node dials', () => {
   }
 
   const challenge = (text: string, flags = ourFlags()) =>
-    framed(wire.challenge.encode({ version: 6, flags, creation: 5, name: text, challenge: 7 }))
+    framed(wire.challenge.encode({ flags, creation: 5, name: text, challenge: 7 }))
   const ok = framed(wire.status.encode({ status: 'ok' }))
 
   it.each<[string, Uint8Array[], string]>([

@@ -281,16 +281,6 @@ describeOtp('the handshake with a BEAM node', (release) => {
     expect((await server.accepted).peer.name).toBe(node.name)
   })
 
-  it('assigns a name to a Tsunagi node that requests one', async () => {
-    const epmdPort = await epmd()
-    const node = await erl({ release, name: 'a@127.0.0.1', epmdPort })
-    const { result } = await dial(await lookupRaw(epmdPort, 'a'), node.name, { own: { host: '127.0.0.1' } })
-    const { own } = await result
-    expect(own.name).toMatch(/^[0-9A-Z]+@127\.0\.0\.1$/)
-    expect(own.creation).toBeGreaterThan(3)
-    await sees(node, 'nodes(hidden)', `['${own.name}']`)
-  })
-
   it('assigns a name to a node that requests one', async () => {
     const epmdPort = await epmd()
     const own = { name: `ts@${hostname().split('.')[0]}`, creation: 4711 }
@@ -307,19 +297,6 @@ describeOtp('the handshake with a BEAM node', (release) => {
     })
     expect(await node.eval('{node(), erts_internal:get_creation()}')).toBe(`{${name},12345}`)
   })
-
-  // OTP 25.0 to 25.2 close the connection after the old message. OTP 25.3 supports it again.
-  if (release.otp !== '25') {
-    it('supports version 5 with a complement', async () => {
-      const epmdPort = await epmd()
-      const node = await erl({ release, name: 'a@127.0.0.1', epmdPort })
-      const { result } = await dial(await lookupRaw(epmdPort, 'a'), node.name, { version: 5 })
-      const { peer, flags } = await result
-      expect(flags & (DFLAG.SPAWN | DFLAG.ALIAS)).toBe(DFLAG.SPAWN | DFLAG.ALIAS)
-      expect(peer.creation).toBe(Number(await node.eval('erts_internal:get_creation()')))
-      await sees(node, 'nodes(hidden)', "['ts@127.0.0.1']")
-    })
-  }
 
   it('works over IPv6 in both directions', async () => {
     const epmdPort = await epmd()

@@ -35,9 +35,6 @@ describe('handshake messages', () => {
     const message: SendName = { version: 5, flags: 0x7df7fbdn, creation: undefined, name: 'a@b' }
     expect(wire.sendName.encode(message)).toEqual(hex('6e 0005 07df7fbd 614062'))
     expect(wire.sendName.decode(wire.sendName.encode(message))).toEqual(message)
-    const challenge: Challenge = { ...message, challenge: 0xfffffffe }
-    expect(wire.challenge.encode(challenge)).toEqual(hex('6e 0005 07df7fbd fffffffe 614062'))
-    expect(wire.challenge.decode(wire.challenge.encode(challenge))).toEqual(challenge)
   })
 
   it('encode every status like OTP', () => {
@@ -60,7 +57,7 @@ describe('handshake messages', () => {
 
   it('have the fields of the protocol in their order', () => {
     const digest = hex('000102030405060708090a0b0c0d0e0f')
-    const challenge: Challenge = { version: 6, flags: 0xd07df7fbcn, challenge: 0xfffffffe, creation: 9, name: 'é@b' }
+    const challenge: Challenge = { flags: 0xd07df7fbcn, challenge: 0xfffffffe, creation: 9, name: 'é@b' }
     expect(wire.challenge.encode(challenge)).toEqual(hex('4e 0000000d07df7fbc fffffffe 00000009 0003 e94062'))
     expect(wire.complement.encode({ flags: 0xd07df7fbcn, creation: 9 })).toEqual(hex('63 0000000d 00000009'))
     expect(wire.challengeReply.encode({ challenge: 7, digest })).toEqual(Buffer.concat([hex('72 00000007'), digest]))
@@ -71,10 +68,8 @@ describe('handshake messages', () => {
     const property = fc.property(names, flags64, u32, u32, digests, (name, flags, creation, challenge, digest) => {
       const sendName: SendName = { version: 6, flags, creation, name }
       expect(wire.sendName.decode(wire.sendName.encode(sendName))).toEqual(sendName)
-      expect(wire.challenge.decode(wire.challenge.encode({ ...sendName, challenge }))).toEqual({
-        ...sendName,
-        challenge,
-      })
+      const sent: Challenge = { flags, challenge, creation, name }
+      expect(wire.challenge.decode(wire.challenge.encode(sent))).toEqual(sent)
       const status: Status = { status: 'named', name, creation }
       expect(wire.status.decode(wire.status.encode(status))).toEqual(status)
       const complement = { flags: flags & ~0xffff_ffffn, creation }
@@ -89,14 +84,14 @@ describe('handshake messages', () => {
   it('ignore extra bytes after a name in version 6', () => {
     const message: SendName = { version: 6, flags: 1n, creation: 7, name: 'a@b' }
     expect(wire.sendName.decode(Buffer.concat([wire.sendName.encode(message), hex('ffff')]))).toEqual(message)
-    const challenge: Challenge = { ...message, challenge: 9 }
+    const challenge: Challenge = { flags: 1n, challenge: 9, creation: 7, name: 'a@b' }
     expect(wire.challenge.decode(Buffer.concat([wire.challenge.encode(challenge), hex('ffff')]))).toEqual(challenge)
   })
 
   it('return an error if they are truncated anywhere', () => {
     const whole: [{ decode(bytes: Uint8Array): object }, Uint8Array][] = [
       [wire.sendName, wire.sendName.encode({ version: 6, flags: 1n, creation: 7, name: 'abc@host' })],
-      [wire.challenge, wire.challenge.encode({ version: 6, flags: 1n, creation: 7, challenge: 1, name: 'abc@host' })],
+      [wire.challenge, wire.challenge.encode({ flags: 1n, creation: 7, challenge: 1, name: 'abc@host' })],
       [wire.status, wire.status.encode({ status: 'named', name: 'abc@host', creation: 7 })],
       [wire.status, wire.status.encode({ status: 'nok' })],
       [wire.aliveAnswer, wire.aliveAnswer.encode({ goOn: false })],
@@ -115,11 +110,11 @@ describe('handshake messages', () => {
   it.each(['a', '@host', 'a@', 'a@b@c', 'a b@c', 'a@b\n', '\x1b[2J@host', `${'a'.repeat(260)}@h`, ''])(
     'reject %j as a name',
     (name) => {
+      const message = { flags: 0n, creation: 7, challenge: 1, name }
       for (const version of [5, 6] as const) {
-        const message = { version, flags: 0n, creation: 7, challenge: 1, name }
-        expect(wire.sendName.decode(wire.sendName.encode(message))).toMatchObject({ malformed: true })
-        expect(wire.challenge.decode(wire.challenge.encode(message))).toMatchObject({ malformed: true })
+        expect(wire.sendName.decode(wire.sendName.encode({ ...message, version }))).toMatchObject({ malformed: true })
       }
+      expect(wire.challenge.decode(wire.challenge.encode(message))).toMatchObject({ malformed: true })
       expect(wire.status.decode(wire.status.encode({ status: 'named', name, creation: 7 }))).toMatchObject({
         malformed: true,
       })

@@ -18,6 +18,12 @@ import { resolveCollision } from '../../../src/erlang/link/handshake-state.ts'
 const A = { name: 'a@127.0.0.1', creation: 11 }
 const B = { name: 'b@127.0.0.1', creation: 22 }
 const COOKIE = 'kept-secret'
+const NAME_REQUEST = wire.sendName.encode({
+  version: 6,
+  flags: ourFlags() | DFLAG.NAME_ME,
+  name: '127.0.0.1',
+  creation: 0,
+})
 
 function dialB(more: Partial<DialConfig> = {}): DialConfig {
   return { role: 'dialler', own: A, peerName: B.name, flags: ourFlags(), cookieFor: () => COOKIE, ...more }
@@ -89,6 +95,14 @@ function converse(dialler: Side, acceptor: Side): void {
   }
 }
 
+/** Rewrites a dialing node's message as a node would send it that starts with version 5. */
+function asVersion5(message: Uint8Array): Uint8Array[] {
+  const name = wire.sendName.decode(message)
+  if (!('malformed' in name)) return [wire.sendName.encode({ ...name, version: 5 })]
+  if ('malformed' in wire.challengeReply.decode(message)) return [message]
+  return [wire.complement.encode({ flags: ourFlags(), creation: A.creation }), message]
+}
+
 function pair(dial: Partial<DialConfig> = {}, accept: Partial<AcceptConfig> = {}): { dialler: Side; acceptor: Side } {
   const dialler = new Side(dialB(dial))
   const acceptor = new Side(acceptAsB(accept))
@@ -121,7 +135,11 @@ describe('a complete handshake', () => {
   })
 
   it('can start with version 5 and continue with version 6 and a complement', () => {
-    const { dialler, acceptor } = pair({ version: 5 })
+    const [dialler, acceptor] = [new Side(dialB()), new Side(acceptAsB())]
+    while (dialler.outbox.length > 0) {
+      acceptor.hear(...dialler.outbox.splice(0).flatMap(asVersion5))
+      dialler.hear(...acceptor.outbox.splice(0))
+    }
     expect(acceptor.result).toMatchObject({
       peer: { ...A, flags: ourFlags() },
       flags: ourFlags(),
@@ -129,37 +147,22 @@ describe('a complete handshake', () => {
     expect(dialler.result).toMatchObject({ peer: B, flags: ourFlags() })
   })
 
-  it('stays with version 5 if the accepting node supports no other', () => {
-    const dialler = new Side(dialB({ version: 5, challenge: () => 5 }))
-    const flags = DFLAG.MANDATORY_25_DIGEST
-    dialler.hear(wire.status.encode({ status: 'ok' }))
-    dialler.outbox = []
-    dialler.hear(wire.challenge.encode({ version: 5, flags, creation: undefined, challenge: 9, name: B.name }))
-    expect(dialler.outbox).toEqual([wire.challengeReply.encode({ challenge: 5, digest: digest(COOKIE, 9) })])
-    dialler.hear(wire.challengeAck.encode({ digest: digest(COOKIE, 5) }))
-    expect(dialler.result).toMatchObject({ peer: { creation: 0 }, flags: (flags | MANDATORY_25) & ourFlags() })
-  })
-
-  it('replies with version 5 to a node that only supports this version, if it has the required flags', () => {
-    const flags = DFLAG.EXTENDED_REFERENCES
-    const acceptor = new Side(acceptAsB({ required: flags, challenge: () => 9 }))
+  it('refuses a node that supports only version 5', () => {
+    const flags = MANDATORY_25 & ~DFLAG.HANDSHAKE_23
+    const acceptor = new Side(acceptAsB())
     acceptor.hear(wire.sendName.encode({ version: 5, flags, creation: undefined, name: A.name }))
-    expect(acceptor.outbox[1]?.[0]).toBe('n'.charCodeAt(0))
-    acceptor.hear(wire.challengeReply.encode({ challenge: 5, digest: digest(COOKIE, 9) }))
-    expect(acceptor.result).toMatchObject({ peer: { name: A.name, creation: 0 }, flags })
+    expect(acceptor.error).toMatchObject({ code: 'ERR_CONNECT_FLAGS', reason: expect.stringContaining('HANDSHAKE_23') })
   })
 
   it('assigns a name to a node that requests one', () => {
     const given = { name: 'X7@127.0.0.1', creation: 77 }
     const visible = ourFlags({ hidden: false })
-    const { dialler, acceptor } = pair(
-      { own: { host: '127.0.0.1' }, flags: visible },
-      { nameFor: (host) => (host === '127.0.0.1' ? given : undefined), flags: visible },
-    )
-    expect(dialler.result).toMatchObject({ own: given, peer: B })
+    const nameFor = (host: string) => (host === '127.0.0.1' ? given : undefined)
+    const acceptor = new Side(acceptAsB({ nameFor, flags: visible, challenge: () => 9 }))
+    acceptor.hear(NAME_REQUEST, wire.challengeReply.encode({ challenge: 5, digest: digest(COOKIE, 9) }))
+    expect(wire.status.decode(acceptor.outbox[0] as Uint8Array)).toEqual({ status: 'named', ...given })
     expect(acceptor.result).toMatchObject({ peer: given })
-    expect(acceptor.result.peer.flags & DFLAG.PUBLISHED).toBe(0n)
-    expect(dialler.result.flags & DFLAG.PUBLISHED).toBe(0n)
+    expect((acceptor.result.peer.flags | acceptor.result.flags) & DFLAG.PUBLISHED).toBe(0n)
   })
 
   it('restarts the timer after each step except the last', () => {
@@ -217,22 +220,14 @@ describe('the statuses', () => {
     expect(acceptor.error.code).toBe('ERR_CONNECT_ALREADY_CONNECTED')
   })
 
-  it('busy closes the connection without a reply', () => {
-    const { dialler, acceptor } = pair({}, { decide: () => 'busy' })
-    expect(acceptor.actions.map((action) => action.do)).toEqual(['restart-timer', 'fail'])
-    expect(dialler.take({ on: 'closed', error: undefined }).error.code).toBe('ERR_CONNECT_CLOSED')
-  })
-
-  it('named is an error unless a name was requested, and then any other status is one', () => {
+  it('named is an error, because no name was requested', () => {
     const named: Status = { status: 'named', name: 'x@127.0.0.1', creation: 5 }
     expect(new Side(dialB()).hear(wire.status.encode(named)).error.code).toBe('ERR_CONNECT_PROTOCOL')
-    const nameless = () => new Side(dialB({ own: { host: '127.0.0.1' } }))
-    expect(nameless().hear(wire.status.encode({ status: 'ok' })).error.reason).toContain('did not assign a name')
-    expect(nameless().hear(wire.status.encode({ ...named, name: 'x@elsewhere.org' })).error.reason).toContain(
-      'another host',
-    )
-    const { dialler, acceptor } = pair({ own: { host: '127.0.0.1' } })
-    expect(dialler.error.code).toBe('ERR_CONNECT_NOT_ALLOWED')
+  })
+
+  it('not_allowed answers a request for a name if the node assigns none', () => {
+    const acceptor = new Side(acceptAsB()).hear(NAME_REQUEST)
+    expect(wire.status.decode(acceptor.outbox[0] as Uint8Array)).toEqual({ status: 'not_allowed' })
     expect(acceptor.error.reason).toContain('requested a name')
   })
 })
@@ -275,7 +270,7 @@ describe('a failed handshake says why:', () => {
   it('a wrong cookie, detected by the dialling node', () => {
     const dialler = new Side(dialB({ challenge: () => 5 }))
     dialler.hear(wire.status.encode({ status: 'ok' }))
-    dialler.hear(wire.challenge.encode({ version: 6, flags: ourFlags(), challenge: 9, ...B }))
+    dialler.hear(wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }))
     dialler.hear(wire.challengeAck.encode({ digest: digest('another', 5) }))
     expect(dialler.error).toMatchObject({ code: 'ERR_CONNECT_COOKIE', permanent: true })
   })
@@ -294,14 +289,6 @@ describe('a failed handshake says why:', () => {
     const other = pair({}, { flags: MANDATORY_25 & ~DFLAG.UTF8_ATOMS })
     expect(other.dialler.error).toMatchObject({ code: 'ERR_CONNECT_FLAGS', node: B.name })
     expect(other.dialler.error.reason).toContain('UTF8_ATOMS')
-  })
-
-  it('missing flags that version 5 only sends in its complement', () => {
-    const acceptor = new Side(acceptAsB({ required: MANDATORY_25 | DFLAG.V4_NC }))
-    acceptor.hear(wire.sendName.encode({ version: 5, flags: MANDATORY_25, creation: undefined, name: A.name }))
-    expect(acceptor.outcome).toEqual([])
-    acceptor.hear(wire.complement.encode({ flags: 0n, creation: 1 }))
-    expect(acceptor.error.reason).toContain('V4_NC')
   })
 
   it('a peer with the name of this node', () => {
@@ -402,7 +389,7 @@ describe('a failed handshake says why:', () => {
 })
 
 describe('the decision of the accepting node', () => {
-  it('is requested once per handshake, with the claims of the dialling node', () => {
+  it('is requested once per handshake', () => {
     const asked: unknown[] = []
     pair(
       {},
@@ -413,7 +400,7 @@ describe('the decision of the accepting node', () => {
         },
       },
     )
-    expect(asked).toEqual([[A.name, { flags: ourFlags(), creation: 11, hidden: true }]])
+    expect(asked).toEqual([[A.name]])
   })
 })
 
@@ -436,9 +423,7 @@ describe('two nodes that dial each other', () => {
     expect(resolveCollision('b@h', 'a@h', 'none')).toBe('ok')
     expect(resolveCollision('b@h', 'a@h', 'dialling')).toBe('nok')
     expect(resolveCollision('a@h', 'b@h', 'dialling')).toBe('ok_simultaneous')
-    expect(resolveCollision('a@h', 'b@h', 'accepting')).toBe('ok')
     expect(resolveCollision('a@h', 'b@h', 'up')).toBe('alive')
-    expect(resolveCollision('a@h', 'b@h', 'replacing')).toBe('busy')
   })
 })
 
@@ -448,11 +433,12 @@ describe('10,000 mutated handshakes', () => {
     let failed = 0
     for (let round = 0; round < 10_000; round++) {
       const mutate = (message: Uint8Array) => mutated(message, random)
-      const dialler = new Side(dialB({ version: random() < 0.2 ? 5 : 6, cookieFor: () => 'wrong' }))
+      const inVersion = random() < 0.2 ? asVersion5 : (message: Uint8Array) => [message]
+      const dialler = new Side(dialB({ cookieFor: () => 'wrong' }))
       const decide = () => (['ok', 'alive', 'nok'] as const)[Math.floor(random() * 3)] ?? 'ok'
       const acceptor = new Side(acceptAsB({ decide }))
       for (let turn = 0; turn < 6; turn++) {
-        for (const message of dialler.outbox.splice(0)) acceptor.hear(mutate(message))
+        for (const message of dialler.outbox.splice(0).flatMap(inVersion)) acceptor.hear(mutate(message))
         for (const message of acceptor.outbox.splice(0)) dialler.hear(mutate(message))
       }
       for (const side of [dialler, acceptor]) {
@@ -473,7 +459,6 @@ describe('the bytes of the handshake', () => {
     const acceptor = new Side(acceptAsB({ challenge: () => 77 })).hear(dialler.outbox[0] as Uint8Array)
     expect(wire.status.decode(acceptor.outbox[0] as Uint8Array)).toEqual({ status: 'ok' })
     expect(wire.challenge.decode(acceptor.outbox[1] as Uint8Array)).toEqual({
-      version: 6,
       flags: ourFlags(),
       challenge: 77,
       ...B,

@@ -94,7 +94,7 @@ describe('the setup of a connection', () => {
   it('succeeds with the bytes of the accepting node split at each position', () => {
     const received = frames(
       wire.status.encode({ status: 'ok' }),
-      wire.challenge.encode({ version: 6, flags: ourFlags(), challenge: 9, ...B }),
+      wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }),
       wire.challengeAck.encode({ digest: digest('c', 5) }),
     )
     const config: DialConfig = { ...dial, challenge: () => 5 }
@@ -117,7 +117,7 @@ describe('the setup of a connection', () => {
     const said = everySplit(received, () => record(config))
     expect(said).toEqual([
       wire.status.encode({ status: 'alive' }),
-      wire.challenge.encode({ version: 6, flags: ourFlags(), challenge: 9, ...B }),
+      wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }),
       wire.challengeAck.encode({ digest: digest('c', 5) }),
       'established',
     ])
@@ -129,7 +129,7 @@ describe('the setup of a connection', () => {
     const peer = scriptedPeer(b)
     peer.say(
       wire.status.encode({ status: 'ok' }),
-      wire.challenge.encode({ version: 6, flags: ourFlags(), challenge: 9, ...B }),
+      wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }),
     )
     while (peer.received.length < 2) await turn()
     b.write(Buffer.concat([frames(Buffer.concat([Buffer.from('a'), digest('c', 5)])), Buffer.from('first ')]))

@@ -193,7 +193,8 @@ class Beam implements Party {
       entry.owner = owner
       return 'alive'
     }
-    if (entry.state === 'up_pending') return 'busy'
+    // OTP closes the connection without a reply, and so does a handshake whose decision throws.
+    if (entry.state === 'up_pending') throw new Error('busy')
     if (this.#name > this.#peer) return 'nok'
     const before = entry.owner
     entry.owner = owner
