@@ -25,11 +25,6 @@ export class Backoff {
     this.#random = options.random ?? Math.random
   }
 
-  /** The number of attempts since the last reset. */
-  get attempts(): number {
-    return this.#attempts
-  }
-
   /** Returns the next delay in milliseconds. */
   next(): number {
     const ceiling = Math.min(this.#max, this.#min * 2 ** Math.min(this.#attempts, 30))

@@ -28,11 +28,6 @@ export class LogThrottle {
     return isDue
   }
 
-  /** Allows the key's next line, because its problem has ended. */
-  forget(key: string): void {
-    this.#dueAt.delete(key)
-  }
-
   #makeRoom(now: number): boolean {
     if (this.#dueAt.size < this.#maxKeys) return true
     for (const [key, dueAt] of this.#dueAt) if (now >= dueAt) return this.#dueAt.delete(key)

@@ -61,7 +61,5 @@ function formatValue(value: unknown): string {
 
 /** Local time, as `12:03:04.567`. */
 function formatTime(ms: number): string {
-  const date = new Date(ms)
-  const part = (value: number, length = 2): string => String(value).padStart(length, '0')
-  return `${part(date.getHours())}:${part(date.getMinutes())}:${part(date.getSeconds())}.${part(date.getMilliseconds(), 3)}`
+  return `${new Date(ms).toTimeString().slice(0, 8)}.${String(ms % 1000).padStart(3, '0')}`
 }

@@ -28,7 +28,7 @@ export async function readSettings(flags: CliNodeOptions): Promise<Partial<CliNo
 }
 
 async function readIgnoredFile(): Promise<IgnoredFile | undefined> {
-  const path = await findConfigFile(process.cwd(), process.env.TSUNAGI_CONFIG)
+  const path = findConfigFile(process.cwd(), process.env.TSUNAGI_CONFIG)
   // A `sys.config` sets neither a cookie nor a cluster.
   if (path === undefined || path.toLowerCase().endsWith('.config')) return undefined
   return { path, text: decodeFile(await readFile(path)).replace(/^\s*(?:\/\/|\/?\*).*/gm, '') }

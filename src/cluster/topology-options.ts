@@ -1,8 +1,8 @@
 import { OptionError } from '../base/errors.ts'
 import {
   boolean,
-  type Check,
   duration,
+  durationFrom,
   fn,
   instance,
   plainObject,
@@ -73,16 +73,10 @@ export interface CustomFunctions {
   readonly list: NonNullable<TopologyOptions['list']>
 }
 
-const milliseconds: Check<number> = (value, option) => {
-  const ms = duration(value, option)
-  if (ms < 1) throw new OptionError(option, value, 'at least 1 millisecond')
-  return ms
-}
-
 const RULES = {
   strategy: [checkStrategy, required],
-  interval: [milliseconds, 5000],
-  timeout: [milliseconds, 5000],
+  interval: [durationFrom(1), 5000],
+  timeout: [durationFrom(1), 5000],
   filter: [fn<NonNullable<TopologyOptions['filter']>>],
   mapName: [fn<NonNullable<TopologyOptions['mapName']>>],
   hidden: [boolean, false],

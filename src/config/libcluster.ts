@@ -179,6 +179,6 @@ function postgresOptions(config: Settings) {
  * applies.
  */
 function takeInterval(config: Settings, key: string): { interval?: number } {
-  const interval = config.take(key)?.time('milliseconds')
+  const interval = config.take(key)?.time()
   return interval === undefined || interval === Number.POSITIVE_INFINITY ? {} : { interval }
 }

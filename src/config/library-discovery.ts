@@ -54,7 +54,7 @@ function readGenCluster(settings: Settings, unused: Setting[]): StartOptions {
 
   const discovery = settings.take('discovery')
   if (discovery === undefined) return {}
-  const interval = settings.take('refresh_interval_ms')?.time('milliseconds')
+  const interval = settings.take('refresh_interval_ms')?.time()
   const found = withSource(discovery.source, () => toTopology(discovery, unused), discovery.path)
   const topology = { ...found, ...(interval !== undefined && { interval }) }
   return { topologies: { [TOPOLOGY_NAME]: topology } }
@@ -81,7 +81,7 @@ function takeEpmdAll(settings: Settings): TopologyOptions {
 function takeDns(module: string, settings: Settings): TopologyOptions {
   const isSrv = module === 'dns' ? settings.take('record_type')?.oneOf('ip', 'srv') === 'srv' : module === 'dns_srv'
   const names = settings.take('host_type')?.oneOf('ip', 'hostname')
-  const timeout = settings.take('lookup_timeout')?.time('milliseconds')
+  const timeout = settings.take('lookup_timeout')?.time()
   const hasTimeout = timeout !== undefined && Number.isFinite(timeout)
 
   const strategy = (isSrv ? dnsSrv : dns)({

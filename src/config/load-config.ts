@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
 import type { TlsOptions, TlsSource } from '../erlang/link/tls-options.ts'
@@ -7,7 +8,7 @@ import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
 import { environmentOptions } from './environment.ts'
 import { mergeListen } from './listen-address.ts'
 import { loadOptfileTls } from './ssl-dist-optfile.ts'
-import { exists, readSysConfig } from './sys-config.ts'
+import { readSysConfig } from './sys-config.ts'
 
 /** Options for {@link loadConfig}. */
 export interface LoadConfigOptions {
@@ -77,7 +78,7 @@ export async function resolveSettings(
   const variables = new Map<string, string>()
   const fromEnvironment = environmentOptions(env, variables)
   const named = options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file')
-  const file = await findConfigFile(cwd, named, defaultFiles)
+  const file = findConfigFile(cwd, named, defaultFiles)
   const hasDiscovery = fromEnvironment.cluster !== undefined || fromEnvironment.connectTo !== undefined
   const { options: fromFile, ignored } =
     file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd, hasDiscovery)
@@ -168,19 +169,15 @@ async function readFile(
 }
 
 /** Returns the given file, or else the first default file in `cwd`. @throws ConfigError */
-export async function findConfigFile(
+export function findConfigFile(
   cwd: string,
   given: string | undefined,
   defaultFiles: readonly string[] = DEFAULT_FILES,
-): Promise<string | undefined> {
+): string | undefined {
   if (given !== undefined && given !== '') {
     const file = resolve(cwd, given)
-    if (await exists(file)) return file
+    if (existsSync(file)) return file
     throw new ConfigError(file, 'file not found')
   }
-  for (const name of defaultFiles) {
-    const file = resolve(cwd, name)
-    if (await exists(file)) return file
-  }
-  return undefined
+  return defaultFiles.map((name) => resolve(cwd, name)).find((file) => existsSync(file))
 }

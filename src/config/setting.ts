@@ -35,10 +35,10 @@ export class Setting {
     return new ConfigError(this.source, `${message} ${got}`, { option, value: this.term })
   }
 
-  /** An integer of at least `min`, or `infinity`. */
-  time(unit: string, min = 1): number {
+  /** A positive number of milliseconds, or `infinity`. */
+  time(): number {
     if (isNamed(this.term, 'infinity')) return Number.POSITIVE_INFINITY
-    return this.integer(min, Number.MAX_SAFE_INTEGER, `${unit}, or infinity`)
+    return this.integer(1, Number.MAX_SAFE_INTEGER, 'milliseconds, or infinity')
   }
 
   integer(min: number, max: number, what = `an integer from ${min} to ${max}`): number {

@@ -1,4 +1,5 @@
-import { access, readFile } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { dirname, extname, resolve } from 'node:path'
 import { withoutUndefined } from '../base/options.ts'
 import { decodeErlangFile } from '../base/text-file.ts'
@@ -79,7 +80,7 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
   for (const entry of whole.list('a list, [{Application, Parameters}].')) {
     const included = charlistToString(entry)
     if (included !== undefined) {
-      await readInto(applications, await findIncluded(included, dirname(path), cwd), { cwd, depth: depth + 1 })
+      await readInto(applications, findIncluded(included, dirname(path), cwd), { cwd, depth: depth + 1 })
       continue
     }
 
@@ -102,10 +103,10 @@ function readParameters(application: string, parameters: Setting): Settings {
 }
 
 /** Looks in the folder of the including file, then in the working directory. Source: OTP's `application_controller`. */
-async function findIncluded(included: string, folder: string, cwd: string): Promise<string> {
+function findIncluded(included: string, folder: string, cwd: string): string {
   const name = extname(included) === '.config' ? included : `${included}.config`
   const file = resolve(folder, name)
-  return (await exists(file)) ? file : resolve(cwd, name)
+  return existsSync(file) ? file : resolve(cwd, name)
 }
 
 /** Reads a file that contains a single term. @param example for the error message */
@@ -191,7 +192,7 @@ function takeSyncNodes(kernel: Settings): StartOptions['syncNodes'] {
   const [mandatory, optional] = [kernel.take('sync_nodes_mandatory'), kernel.take('sync_nodes_optional')]
   if (timeout === undefined) return undefined
   return {
-    timeout: timeout.time('milliseconds'),
+    timeout: timeout.time(),
     ...withoutUndefined({ mandatory: mandatory?.nodes(), optional: optional?.nodes() }),
   }
 }
@@ -213,13 +214,4 @@ function takeListen(kernel: Settings): StartOptions['listen'] {
 function readHost(address: Setting): { host?: string } {
   if (!isAtom(address.term)) return { host: address.address() }
   return address.oneOf('loopback', 'any') === 'any' ? {} : { host: '127.0.0.1' }
-}
-
-export async function exists(file: string): Promise<boolean> {
-  try {
-    await access(file)
-    return true
-  } catch {
-    return false
-  }
 }

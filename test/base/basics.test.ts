@@ -12,7 +12,6 @@ describe('backoff', () => {
     const top = new Backoff({ random: () => 0.999999 })
     const ceilings = Array.from({ length: 7 }, () => top.next())
     expect(ceilings).toEqual([500, 1000, 2000, 4000, 5000, 5000, 5000])
-    expect(top.attempts).toBe(7)
     top.reset()
     expect(top.next()).toBe(500)
     expect(new Backoff({ random: () => 0 }).next()).toBe(0)

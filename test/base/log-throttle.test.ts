@@ -1,11 +1,9 @@
 import { expect, it } from 'vitest'
 import { LogThrottle } from '../../src/base/log-throttle.ts'
 
-it('allows a key once, until it is forgotten', () => {
+it('allows a key once', () => {
   const throttle = new LogThrottle()
   expect(['a', 'b', 'a'].map((key) => throttle.once(key))).toEqual([true, true, false])
-  throttle.forget('a')
-  expect(['a', 'b'].map((key) => throttle.once(key))).toEqual([true, false])
 })
 
 it('counts an interval from the last allowed line, for each key', () => {

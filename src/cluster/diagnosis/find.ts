@@ -244,20 +244,11 @@ export interface ProbeOptions {
  */
 export async function probeTcp(host: string, port: number, options: ProbeOptions): Promise<TcpProbeResult> {
   const socket = connectTcp({ host, port, autoSelectFamily: true })
-  try {
-    const late: TcpProbeResult = { failure: Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' }) }
-    return await probe<TcpProbeResult>(
-      socket,
-      options,
-      () => late,
-      (resolve) => {
-        socket.once('connect', () => resolve({ address: socket.remoteAddress ?? host }))
-        socket.once('error', (failure) => resolve({ failure }))
-      },
-    )
-  } finally {
-    socket.destroy()
-  }
+  const late = () => ({ failure: Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' }) })
+  return await probe<TcpProbeResult>(socket, options, late, (resolve) => {
+    socket.once('connect', () => resolve({ address: socket.remoteAddress ?? host }))
+    socket.once('error', (failure) => resolve({ failure }))
+  })
 }
 
 /** Protocols, other than plain Erlang distribution, that a probe can detect. */
@@ -291,27 +282,19 @@ async function answersHttp(
   options: ProbeOptions,
 ): Promise<boolean | undefined> {
   let answers: boolean | undefined
-  try {
-    return await probe(
-      socket,
-      options,
-      () => answers,
-      (resolve) => {
-        socket.once(ready, () => {
-          answers = false
-          socket.write('HEAD / HTTP/1.0\r\n\r\n')
-        })
-        socket.once('data', (data) => resolve(data.toString('latin1').startsWith('HTTP/')))
-        socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => resolve(/ALERT/i.test(code) ? false : answers))
-        socket.once('close', () => resolve(answers))
-      },
-    )
-  } finally {
-    socket.destroy()
-  }
+  const late = () => answers
+  return await probe(socket, options, late, (resolve) => {
+    socket.once(ready, () => {
+      answers = false
+      socket.write('HEAD / HTTP/1.0\r\n\r\n')
+    })
+    socket.once('data', (data) => resolve(data.toString('latin1').startsWith('HTTP/')))
+    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => resolve(/ALERT/i.test(code) ? false : answers))
+    socket.once('close', () => resolve(answers))
+  })
 }
 
-/** Returns the value that `watch` resolves with, or the result of `late()` on timeout. */
+/** Returns the value that `watch` resolves with, or the result of `late()` on timeout. Destroys the socket. */
 async function probe<T>(
   socket: Socket,
   { clock, signal, timeout }: ProbeOptions,
@@ -326,6 +309,6 @@ async function probe<T>(
     return late()
   } finally {
     // A destroyed socket can still emit an error.
-    socket.on('error', () => {})
+    socket.on('error', () => {}).destroy()
   }
 }

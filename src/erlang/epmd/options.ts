@@ -49,12 +49,12 @@ const RULES = {
  *
  * @throws {OptionError} naming the option, such as `epmd.port`, or the environment variable
  */
-export function resolveEpmdOptions(options: EpmdOptions = {}, path = 'epmd'): ResolvedEpmdOptions {
-  const given = resolveOptions(options, 'an object of EPMD options', RULES, `${path}.`)
+export function resolveEpmdOptions(options: EpmdOptions = {}): ResolvedEpmdOptions {
+  const given = resolveOptions(options, 'an object of EPMD options', RULES, 'epmd.')
   const { port, address, relaxed } = epmdEnvironment()
   const { host, serve = isLoopbackHost(host) } = given
   if (serve && !isLoopbackHost(host)) {
-    throw new OptionError(`${path}.serve`, serve, `false when ${path}.host is another machine`)
+    throw new OptionError('epmd.serve', serve, 'false when epmd.host is another machine')
   }
   return { host, serve, port: given.port ?? port, address: given.address ?? address, relaxed }
 }

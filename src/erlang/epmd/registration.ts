@@ -96,11 +96,6 @@ export class Registration extends EventEmitter<RegistrationEvents> implements As
     this.#random = options.random ?? Math.random
   }
 
-  /** Port of the EPMD. */
-  get epmdPort(): number {
-    return this.#epmd.port
-  }
-
   /** Whether the node is registered now. */
   get registered(): boolean {
     return this.#connection !== undefined
@@ -117,17 +112,17 @@ export class Registration extends EventEmitter<RegistrationEvents> implements As
    *
    * @throws {EpmdError} ERR_NAME_TAKEN, ERR_EPMD_UNREACHABLE (with `serve: false`), ERR_EPMD_PROTOCOL, ERR_EPMD_REFUSED
    * @throws {TsunagiError} ERR_LISTEN if this process cannot serve an EPMD, ERR_CLOSED if `close()` is called
-   *   meanwhile; or the signal's reason
+   *   meanwhile
    */
-  async start({ signal }: { signal?: AbortSignal | undefined } = {}): Promise<{ creation: number | undefined }> {
-    const combinedSignal = signal === undefined ? this.#closing.signal : AbortSignal.any([signal, this.#closing.signal])
+  async start(): Promise<{ creation: number | undefined }> {
+    const { signal } = this.#closing
     const waiting = once(this, 'waiting').then(() => undefined)
-    const first = this.#register(this.#epmd.serve, combinedSignal)
+    const first = this.#register(this.#epmd.serve, signal)
     this.#work = first.catch(() => {})
 
     try {
       const connection = await Promise.race([first, waiting])
-      combinedSignal.throwIfAborted()
+      signal.throwIfAborted()
       this.#work = this.#keepRegistered(first)
       return { creation: connection?.creation }
     } catch (error) {

@@ -2,7 +2,7 @@ import { OptionError } from '../../base/errors.ts'
 import {
   boolean,
   type Check,
-  duration,
+  durationFrom,
   fn,
   oneOf,
   plainObject,
@@ -146,18 +146,12 @@ const allowedNames: Check<readonly string[]> = (value, option) => {
   })
 }
 
-const reloadInterval: Check<number> = (value, option) => {
-  const ms = duration(value, option)
-  if (ms < 100) throw new OptionError(option, ms, 'at least 100 milliseconds')
-  return ms
-}
-
 const RULES = {
   requireCertificate: [boolean],
   checkHost: [checkHost, true],
   requireName: [requireName, false],
   allowedNames: [allowedNames],
-  reloadInterval: [reloadInterval, 10_000],
+  reloadInterval: [durationFrom(100), 10_000],
 } as const
 
 /** {@link TlsRoleOptions} after validation. */

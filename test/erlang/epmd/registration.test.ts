@@ -93,15 +93,10 @@ describe('a registration', () => {
     }
   })
 
-  test('that is aborted or closed during the start rejects with the reason, and leaves nothing behind', async () => {
+  test('that is closed during the start rejects, and leaves nothing behind', async () => {
     const mute = createServer().listen(0, '127.0.0.1')
     await once(mute, 'listening')
     const { port } = mute.address() as { port: number }
-    const reason = new Error('enough')
-    const controller = new AbortController()
-    const aborted = registration('a', port).start({ signal: controller.signal })
-    controller.abort(reason)
-    await expect(aborted).rejects.toBe(reason)
     const closed = registration('b', port)
     const starting = closed.start()
     await closed.close()

@@ -127,10 +127,7 @@ describe('the setup of a connection', () => {
     const { a, b } = memoryCarriers()
     const dialling = start(a, { handshake: { ...dial, challenge: () => 5 } })
     const peer = scriptedPeer(b)
-    peer.say(
-      wire.status.encode({ status: 'ok' }),
-      wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }),
-    )
+    peer.say(wire.status.encode({ status: 'ok' }), wire.challenge.encode({ flags: ourFlags(), challenge: 9, ...B }))
     while (peer.received.length < 2) await turn()
     b.write(Buffer.concat([frames(Buffer.concat([Buffer.from('a'), digest('c', 5)])), Buffer.from('first ')]))
     b.write(Buffer.from('second'))

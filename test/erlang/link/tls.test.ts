@@ -1,4 +1,5 @@
 /** @module-tag slow */
+
 import { once } from 'node:events'
 import { readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -6,9 +7,10 @@ import { connect as connectTls } from 'node:tls'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { OptionError } from '../../../src/base/errors.ts'
+import { wildcardMatcher } from '../../../src/base/wildcard.ts'
 import { ourFlags } from '../../../src/erlang/link/flags.ts'
 import { Setup } from '../../../src/erlang/link/setup.ts'
-import { dialTls, matches, matchesAllowedName, ownsName } from '../../../src/erlang/link/tls.ts'
+import { dialTls, matchesAllowedName, ownsName } from '../../../src/erlang/link/tls.ts'
 import { alternativeNames } from '../../../src/erlang/link/tls-certificate.ts'
 import { TlsCredentials } from '../../../src/erlang/link/tls-credentials.ts'
 import { resolveTls } from '../../../src/erlang/link/tls-options.ts'
@@ -112,7 +114,7 @@ describe('names in certificates', () => {
 
   it('are compared quickly with any pattern', () => {
     const begin = process.cpuUsage()
-    expect(matches(`${'*a'.repeat(200)}b`, 'a'.repeat(255))).toBe(false)
+    expect(wildcardMatcher(`${'*a'.repeat(200)}b`)('a'.repeat(255))).toBe(false)
     expect(process.cpuUsage(begin).user).toBeLessThan(2_000_000)
   })
 })
