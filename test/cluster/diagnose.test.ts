@@ -118,7 +118,7 @@ describe('diagnose', () => {
     ['allows no other node', { decide: () => 'not_allowed' }, 'allowed', 'ERR_CONNECT_NOT_ALLOWED', 'upgrade Tsunagi'],
     [
       'lacks the OTP 25 capabilities',
-      { flags: ourFlags({ without: MANDATORY_25 | DFLAG.MANDATORY_25_DIGEST }), required: 0n },
+      { flags: ourFlags({ without: MANDATORY_25 | DFLAG.MANDATORY_25_DIGEST }) },
       'flags',
       'ERR_CONNECT_FLAGS',
       'OTP 25',

@@ -1,4 +1,5 @@
 /** @module-tag slow */
+
 import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { afterEach, describe, expect, test, vi } from 'vitest'
@@ -7,6 +8,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { listNames, register } from '../../../src/erlang/epmd/client.ts'
 import { EpmdListener } from '../../../src/erlang/epmd/listener.ts'
+import { resolveEpmdOptions } from '../../../src/erlang/epmd/options.ts'
 import { Registration, type RegistrationOptions } from '../../../src/erlang/epmd/registration.ts'
 import { EpmdServer } from '../../../src/erlang/epmd/server.ts'
 import { freePort } from '../../support/otp.ts'
@@ -136,8 +138,8 @@ describe('a registration', () => {
 
   test('reads ERL_EPMD_PORT when the node starts, unless the option is set', async () => {
     vi.stubEnv('ERL_EPMD_PORT', '5001')
-    expect(registration('a', 0, { epmd: {} }).epmdPort).toBe(5001)
-    expect(registration('a', 5002).epmdPort).toBe(5002)
+    expect(resolveEpmdOptions().port).toBe(5001)
+    expect(resolveEpmdOptions({ port: 5002 }).port).toBe(5002)
     vi.stubEnv('ERL_EPMD_PORT', 'no')
     expect(() => registration('a', 0, { epmd: {} })).toThrow(/^ERL_EPMD_PORT: /)
     vi.unstubAllEnvs()

@@ -302,7 +302,6 @@ describe('a failed handshake says why:', () => {
     expect(validateDialTarget(A, A.name)?.code).toBe('ERR_CONNECT_SELF')
     expect(validateDialTarget(A, 'b@shorthost')).toMatchObject({ code: 'ERR_CONNECT_SPLIT_NAMES', permanent: true })
     expect(validateDialTarget({ name: 'a@short', creation: 4 }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
-    expect(validateDialTarget({ host: 'short' }, B.name)?.code).toBe('ERR_CONNECT_SPLIT_NAMES')
     expect(validateDialTarget({ name: 'a@::1', creation: 4 }, 'b@::1')).toBeUndefined()
     expect(validateDialTarget(A, 'no-host')?.code).toBe('ERR_CONNECT_NAME')
     const dialler = new Side(dialB({ peerName: 'b@shorthost' }))

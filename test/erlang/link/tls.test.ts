@@ -7,9 +7,11 @@ import { connect as connectTls } from 'node:tls'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { OptionError } from '../../../src/base/errors.ts'
+import { u32 } from '../../../src/base/layout.ts'
+import { deferred } from '../../../src/base/wait.ts'
 import { wildcardMatcher } from '../../../src/base/wildcard.ts'
-import { ourFlags } from '../../../src/erlang/link/flags.ts'
-import { Setup } from '../../../src/erlang/link/setup.ts'
+import { DFLAG, ourFlags } from '../../../src/erlang/link/flags.ts'
+import * as wire from '../../../src/erlang/link/handshake-messages.ts'
 import { dialTls, matchesAllowedName, ownsName } from '../../../src/erlang/link/tls.ts'
 import { alternativeNames } from '../../../src/erlang/link/tls-certificate.ts'
 import { TlsCredentials } from '../../../src/erlang/link/tls-credentials.ts'
@@ -311,19 +313,23 @@ describeWithAuthorities('a name', () => {
       })
       const port = giver.listening?.port as number
       const carrier = await dialTls({ host: '127.0.0.1', port, node: giver.name, settings: credentials.settings })
-      const own = { host: '127.0.0.1' }
-      const handshake = {
-        role: 'dialler',
-        own,
-        flags: ourFlags(),
-        cookieFor: () => 'secret',
-        peerName: giver.name,
-      } as const
-      const { result } = new Setup({ carrier, handshake, clock: systemClock })
-      return await result.finally(() => carrier.destroy())
+      const request = wire.sendName.encode({
+        version: 6,
+        flags: ourFlags() | DFLAG.NAME_ME,
+        name: '127.0.0.1',
+        creation: 0,
+      })
+      const reply = deferred<Uint8Array>()
+      carrier.open({ data: reply.resolve, drain() {}, closed: reply.reject })
+      carrier.write(Buffer.concat([u32.write(request.length), request]))
+      const bytes = Buffer.from(await reply.promise.finally(() => carrier.destroy()))
+      return wire.status.decode(bytes.subarray(4, 4 + bytes.readUInt32BE()))
     }
-    expect((await ask(own('*@127.0.0.1'))).own.name).toMatch(/@127\.0\.0\.1$/)
-    await expect(ask(own('app@127.0.0.1'))).rejects.toMatchObject({ code: 'ERR_CONNECT_NOT_ALLOWED' })
+    expect(await ask(own('*@127.0.0.1'))).toMatchObject({
+      status: 'named',
+      name: expect.stringMatching(/@127\.0\.0\.1$/),
+    })
+    expect(await ask(own('app@127.0.0.1'))).toEqual({ status: 'not_allowed' })
     await closeAll()
   })
 
