@@ -548,9 +548,6 @@ var LogThrottle = class {
 		if (isDue) this.#dueAt.set(key, now + intervalMs);
 		return isDue;
 	}
-	forget(key) {
-		this.#dueAt.delete(key);
-	}
 	#makeRoom(now) {
 		if (this.#dueAt.size < this.#maxKeys) return true;
 		for (const [key, dueAt] of this.#dueAt) if (now >= dueAt) return this.#dueAt.delete(key);
