@@ -63,7 +63,7 @@ export class CallChannel implements NodeService, CallerChannel {
   /** Makes callers send their queued calls to other providers, once this node has left its groups. */
   moveQueued(): void {
     for (const incoming of this.#server.queued) {
-      if (incoming.call.isQueued && incoming.canMove?.()) incoming.refuse(wire.UNAVAILABLE)
+      if (incoming.methodCall.isQueued && incoming.canMove?.()) incoming.refuse(wire.UNAVAILABLE)
     }
   }
 
@@ -129,14 +129,15 @@ export class CallChannel implements NodeService, CallerChannel {
       return this.#server.find(node, id)?.withdraw(message[wire.CANCEL_HAS_FAILED_FIELD] === true)
     if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[wire.EXTEND_TIMEOUT_FIELD])
     if (kind === wire.CHUNK) {
-      const uploads = this.#server.find(node, id)?.call.uploads
+      const uploads = this.#server.find(node, id)?.methodCall.uploads
       return uploads?.push(message[wire.UPLOAD_INDEX_FIELD], message.slice(wire.CHUNK_VALUE_FIELD), bytes)
     }
     if (kind === wire.UPLOAD_BLOCKED) {
-      const uploads = this.#server.find(node, id)?.call.uploads
+      const uploads = this.#server.find(node, id)?.methodCall.uploads
       return uploads?.blocked(message[wire.UPLOAD_INDEX_FIELD], message[wire.UPLOAD_GRANT_FIELD])
     }
-    if (kind === wire.UPLOADED) return this.#server.find(node, id)?.call.uploads?.end(message[wire.UPLOAD_INDEX_FIELD])
+    if (kind === wire.UPLOADED)
+      return this.#server.find(node, id)?.methodCall.uploads?.end(message[wire.UPLOAD_INDEX_FIELD])
     if (kind === wire.CLOSED) return this.#refuseAfter(node, id)
     if (kind === wire.ASK_TIME) return this.transport.notify(node, [wire.TIME, this.core.options.clock.now()])
     if (kind === wire.TIME) return this.#server.receiveTime(node, id)
@@ -153,7 +154,9 @@ export class CallChannel implements NodeService, CallerChannel {
       return this.transport.notify(node, [wire.REFUSED, id, tuple(wire.DECLINED, 'ERR_LIMIT', explain('the call'))])
     }
     if (kind === wire.CHUNK) {
-      return this.#server.find(node, id)?.call.uploads?.fail(new TsunagiError('ERR_LIMIT', explain('an uploaded item')))
+      return this.#server
+        .find(node, id)
+        ?.methodCall.uploads?.fail(new TsunagiError('ERR_LIMIT', explain('an uploaded item')))
     }
 
     const attempt = this.#attempts.get(id)

@@ -16,7 +16,15 @@ import type { ServiceClient, TypedServiceClient } from '../store/services/servic
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 
-/** A node with its topologies, pub/subs, stores and dashboard. Created by `startNode`. */
+/**
+ * A node with its topologies, pub/subs, stores, actors and dashboard. Created by `startNode`.
+ *
+ * It inherits messages and GenServers from `NodeProcesses`, `expose`, `proxy` and `rpc` from `NodeCalls`, and
+ * connections, process groups and `leave` from `LocalNode`.
+ *
+ * Three methods tell how far it has started. `discovered` waits for the first search for peers, even if it finds none.
+ * `ready` waits for a number of connected nodes. `isReady` answers a readiness probe at once, and includes the stores.
+ */
 export interface TsunagiNode extends LocalNode {
   /** The dashboard that was opened with the node: `node.dashboard?.url`. */
   readonly dashboard: Dashboard | undefined

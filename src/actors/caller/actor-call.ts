@@ -28,7 +28,7 @@ export type ActorTarget = Pick<ActorCall, 'address' | 'method' | 'module'> & Pic
 
 /** The router's record of a call to an actor. */
 export class ActorCall implements RoutedCall, Callee {
-  readonly call: TypedCall<ActorCall>
+  readonly outgoing: TypedCall<ActorCall>
   readonly module: string
   readonly method: string
   readonly address: string
@@ -48,12 +48,12 @@ export class ActorCall implements RoutedCall, Callee {
     this.origin = origin
     this.mayHaveRun = origin?.isRepeated === true
     this.#router = router
-    this.call = new TypedCall<ActorCall>(router.channel, router, this, args, settings)
+    this.outgoing = new TypedCall<ActorCall>(router.channel, router, this, args, settings)
   }
 
   attempt(host: string, header: Term): void {
     const node = atom(host)
-    if (!this.call.sendTo(node, { service: ACTOR_SERVICE, target: header }))
+    if (!this.outgoing.sendTo(node, { service: ACTOR_SERVICE, target: header }))
       this.#router.refused(this, node, UNAVAILABLE)
   }
 
@@ -62,11 +62,11 @@ export class ActorCall implements RoutedCall, Callee {
   }
 
   get isSettled(): boolean {
-    return this.call.isSettled
+    return this.outgoing.isSettled
   }
 
   fail(error: unknown): void {
-    this.call.fail(error)
+    this.outgoing.fail(error)
   }
 }
 
@@ -88,7 +88,7 @@ export function callActor(
     if (CONNECTION_METHODS.has(method)) {
       throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${module} has no method ${method}`)
     }
-    return new ActorCall(router, target, args, settings).call.start()
+    return new ActorCall(router, target, args, settings).outgoing.start()
   } catch (error) {
     return asIterable(Promise.reject(error))
   }

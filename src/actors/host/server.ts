@@ -161,6 +161,7 @@ export class ActorServer {
       taskHosts: this.#taskHosts,
       read: (key) => core.read(key),
       range: (range) => index.range(range),
+      // The committer batches and bounds its own writes, so the limit on the application's pending writes must not refuse them.
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
       gateways: () => this.#client.connections,
       requestReceipt: (to, address, caller) => this.#client.requestReceipt(to, address, caller),

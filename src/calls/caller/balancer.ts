@@ -31,7 +31,7 @@ export interface ProviderPool {
 /** A call that any provider in a pool can answer. */
 export interface BalancedCall {
   readonly pool: ProviderPool
-  readonly call: {
+  readonly outgoing: {
     readonly target: RpcTarget
     fail(error: unknown): void
     restoreError?(description: Term): unknown
@@ -82,14 +82,14 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   dispatch(routed: BalancedCall): void {
     if (this.#isClosed)
-      return routed.call.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
+      return routed.outgoing.fail(new TsunagiError('ERR_CLOSED', `the node ${this.#core.self.name} is closed`))
     if (!this.#isWatching) this.#watch()
 
     const node = this.#choose(routed)
     if (node !== undefined) return this.#send(routed, node)
 
     const error = refusalError(routed)
-    if (error !== undefined) return routed.call.fail(error)
+    if (error !== undefined) return routed.outgoing.fail(error)
     // A node that was unavailable may provide the module again later.
     routed.refusals = undefined
     this.#waiting.add(routed)
@@ -106,7 +106,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   lost(routed: BalancedCall): void {
     if (this.#nodesRunning(routed).length > 0) return
     if (routed.isIdempotent && routed.reruns++ < MAX_RERUNS) this.dispatch(routed)
-    else routed.call.fail(noConnection(routed.call.target, undefined))
+    else routed.outgoing.fail(noConnection(routed.outgoing.target, undefined))
   }
 
   released(routed: BalancedCall, node: Atom, isAnswered: boolean): void {
@@ -143,7 +143,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     const names = pool.providers().map(({ nodeAtom }) => nodeAtom.name)
     const why = names.length === 0 ? pool.explainAbsence() : `overloaded, leaving or unresponsive: ${names.join(', ')}`
     const failure = { code: 'ERR_TIMEOUT', class: 'error', reason } as const
-    return new RpcError(routed.call.target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
+    return new RpcError(routed.outgoing.target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
   }
 
   /** Dispatches the waiting calls again, because a provider may have become available. */
@@ -273,11 +273,11 @@ function refusalError(routed: BalancedCall): unknown {
   const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []
   if (node === undefined || (reason === OVERLOADED && routed.isDisplaced)) return undefined
 
-  const target = { ...routed.call.target, node: node.name }
+  const target = { ...routed.outgoing.target, node: node.name }
   const [kind, detail, message] = isTuple(reason) ? reason : [reason]
   if (kind === UNDEF) return undefinedFunction(target, [])
   if (kind === DECLINED) return new TsunagiError(detail as ErrorCode, String(message))
-  if (kind === INVALID) return routed.call.restoreError?.(detail) ?? refused(target, kind)
+  if (kind === INVALID) return routed.outgoing.restoreError?.(detail) ?? refused(target, kind)
   if (kind !== OVERLOADED) return refused(target, reason)
   const failure = { code: 'ERR_OVERLOADED', class: 'error', reason } as const
   return new RpcError(target, failure, 'was refused: every provider that could take it is overloaded')

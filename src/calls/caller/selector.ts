@@ -171,7 +171,7 @@ class NodePool implements ProviderPool {
 }
 
 class SelectorCall extends Pending<Term> implements BalancedCall {
-  readonly call = this
+  readonly outgoing = this
   readonly pool: NodePool
   readonly isIdempotent: boolean
   target: RpcTarget

@@ -14,7 +14,7 @@ interface DepartureHost extends ExitingStore {
   handle(event: (now: number) => void): void
   /** Resolves once the condition holds, or the store has closed. */
   until(isMet: () => boolean): Promise<void>
-  /** See `PendingCalls.trackWrites`. */
+  /** See `PendingRequests.trackWrites`. */
   trackWrites(): () => boolean
 }
 

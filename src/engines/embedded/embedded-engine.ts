@@ -35,7 +35,7 @@ import { Storage } from './disk/storage.ts'
 import { logFullTransfer, logLoaderChange, logYield } from './event-log.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { PeerChannel } from './peer-channel.ts'
-import { PendingCalls } from './pending-calls.ts'
+import { PendingRequests } from './pending-requests.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
 import type { ReplicaAction } from './replication/log/actions.ts'
@@ -88,7 +88,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   /** Undefined without the `directory` option. */
   readonly #storage: Storage | undefined
   readonly #changes: ChangeQueue
-  readonly #calls: PendingCalls
+  readonly #requests: PendingRequests
   readonly #fetcher: ValueFetcher
   readonly #readIndex: ReadIndex
   readonly #pauses: PauseDetector
@@ -154,7 +154,12 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       })
     }
 
-    this.#calls = new PendingCalls(context, replica, (event) => this.#handle(event, true), this.catchUp.bind(this))
+    this.#requests = new PendingRequests(
+      context,
+      replica,
+      (event) => this.#handle(event, true),
+      this.catchUp.bind(this),
+    )
     this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
     this.#readIndex = new ReadIndex(replica, (to, message) => this.#channel.send(to, message))
     this.#capacity = new Capacity(context, replica, {
@@ -173,7 +178,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       standIns: this.#standIns,
       handle: (event) => this.#handle(event),
       until: (isMet) => this.#waiters.until(isMet),
-      trackWrites: () => this.#calls.trackWrites(),
+      trackWrites: () => this.#requests.trackWrites(),
       closeNow: () => this.#closeReplica(),
       flushLinks: () => this.#channel.flushBeforeExit(),
     })
@@ -219,7 +224,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   /** If the store has no loader, all members stay ready, so that they can still serve reads. */
   get quorumProblem(): string | undefined {
-    return this.needsQuorum && this.#replica.leader !== undefined ? this.#replica.diskRefusal?.message : undefined
+    return this.needsQuorum && this.#replica.loader !== undefined ? this.#replica.diskRefusal?.message : undefined
   }
 
   get size(): number {
@@ -296,25 +301,25 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const options = this.opening === undefined ? given : await this.opening(given)
     this.#checkOpen()
     options.signal?.throwIfAborted()
-    const writes = this.#calls.encode(command)
+    const writes = this.#requests.encode(command)
     // The leader checks guarded writes. A remote leader does so when it receives them.
     if (this.#replica.acceptsWrites && writes.some(({ key }) => isGuarded(this.#context, key))) {
       await this.#admission.admitOwn(command)
       this.#checkOpen()
     }
-    return await this.#calls.submit(writes, options, undefined, command.kind === 'put' && command.isComputed)
+    return await this.#requests.submit(writes, options, undefined, command.kind === 'put' && command.isComputed)
   }
 
   /** It is not `async`, because that would let a later `submit` resolve first. */
   increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined> {
     if (this.opening !== undefined) return this.opening(options).then((rest) => this.increment(key, by, rest))
-    return this.#isClosed ? Promise.reject(this.#closedError()) : this.#calls.increment(key, by, options)
+    return this.#isClosed ? Promise.reject(this.#closedError()) : this.#requests.increment(key, by, options)
   }
 
   async lease(key: string, given: LeaseOptions = {}): Promise<LeaseOutcome> {
     const options = this.opening === undefined ? given : await this.opening(given)
     this.#checkOpen()
-    return this.#calls.lease(key, options)
+    return this.#requests.lease(key, options)
   }
 
   async invalidateLeases(namespace: string, options: SubmitOptions): Promise<Version> {
@@ -330,12 +335,12 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   status(): EngineStatus {
-    const { leader, table, nodes } = this.#replica
+    const { loader, table, nodes } = this.#replica
     const role = this.opening === undefined ? this.#replica.status.role : 'joining'
     const isClosed = this.#isClosed
     return {
       role: isClosed ? 'closed' : role,
-      loader: isClosed ? undefined : leader,
+      loader: isClosed ? undefined : loader,
       epoch: Math.max(this.#replica.leaderTerm.epoch, table.lastApplied.epoch),
       sequence: table.lastApplied.sequence,
       // The `exit` event closes the replica first, and `announceCleanExit` must still see which nodes have the data.
@@ -394,7 +399,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#departure.update()
     this.#replica.close()
     this.#executeActions()
-    this.#calls.close(this.#closedError())
+    this.#requests.close(this.#closedError())
     this.#fetcher.close(this.#closedError())
     this.#readIndex.close(this.#closedError())
     this.#waiters.check()
@@ -452,14 +457,14 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       },
       maintain: (now) => {
         this.#replica.reportReads()
-        this.#calls.tick(now)
+        this.#requests.tick(now)
         this.#fetcher.tick(now)
         this.#capacity.tick(now)
         this.#quota.update()
         this.#departure.update()
         this.#standIns.update(now)
       },
-      isQuiet: (now) => this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now),
+      isQuiet: (now) => this.#requests.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now),
       keepsProcessAlive: () => this.#lifecycle.phase === 'closing',
     }
   }
@@ -511,7 +516,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#readIndex.advance()
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
     this.#capacity.turnEnded()
-    this.#calls.keepProcessAlive()
+    this.#requests.keepProcessAlive()
     this.#waiters.check(!this.#changes.isEmpty)
     this.#departure.turnEnded()
   }
@@ -568,16 +573,16 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'save':
         return this.#storage?.add(action)
       case 'settled':
-        return this.#calls.settled(action.request, action.outcome, action.written)
+        return this.#requests.settled(action.request, action.outcome, action.written)
       case 'refused':
-        return this.#calls.refused(
+        return this.#requests.refused(
           action.request,
           action.code === 'ERR_STORE_SPLIT' ? { ...action, message: this.failure?.message ?? action.message } : action,
         )
       case 'lease':
-        return this.#calls.leaseAnswered(action.request, action.verdict)
+        return this.#requests.leaseAnswered(action.request, action.verdict)
       case 'lease-lost':
-        return this.#calls.leaseLost(action.request)
+        return this.#requests.leaseLost(action.request)
       case 'change':
         this.#fetcher.changed(action.change.key)
         return this.#changes.add(action)

@@ -106,9 +106,9 @@ export class ReadIndex {
     }
 
     // A loader forgets a follower's requests when it drops the follower, which the follower does not always notice.
-    const { leader, now, options } = this.#replica
-    if (unanswered === undefined || leader === undefined || leader === options.self) return
-    if (now - this.#askedAt >= options.heartbeat) this.#ask(leader, unanswered)
+    const { loader, now, options } = this.#replica
+    if (unanswered === undefined || loader === undefined || loader === options.self) return
+    if (now - this.#askedAt >= options.heartbeat) this.#ask(loader, unanswered)
   }
 
   close(error: Error): void {
@@ -123,21 +123,21 @@ export class ReadIndex {
   }
 
   #advanceRead(read: PendingRead): void {
-    const { leader, options, requests, table } = this.#replica
+    const { loader, options, requests, table } = this.#replica
 
     // After a failover, the previous loader's index may never be reached, or may miss the new loader's writes.
-    if (read.loader !== leader) {
+    if (read.loader !== loader) {
       read.loader = undefined
       read.index = undefined
     }
-    if (leader === undefined || !requests.hasSent(read.lastRequest)) return
+    if (loader === undefined || !requests.hasSent(read.lastRequest)) return
 
-    if (leader === options.self) {
-      read.loader = leader
-      read.index ??= this.#replica.readIndexFor(leader, read)
+    if (loader === options.self) {
+      read.loader = loader
+      read.index ??= this.#replica.readIndexFor(loader, read)
     } else if (read.loader === undefined) {
-      read.loader = leader
-      this.#ask(leader, read)
+      read.loader = loader
+      this.#ask(loader, read)
     }
 
     if (read.index === undefined || table.lastApplied.compare(read.index) < 0) return

@@ -56,9 +56,9 @@ export class ValueFetcher {
 
   /** The member to ask: the loader if it is connected, or else any connected member. */
   get member(): string | undefined {
-    const { leader, nodes } = this.#replica
+    const { loader, nodes } = this.#replica
     const { members = [] } = this.#context.options
-    return leader !== undefined && nodes.includes(leader) ? leader : members.find((name) => nodes.includes(name))
+    return loader !== undefined && nodes.includes(loader) ? loader : members.find((name) => nodes.includes(name))
   }
 
   /** See `StoreEngine.fetch`. */

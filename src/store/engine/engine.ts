@@ -7,8 +7,8 @@ import type { StoreError } from './store-error.ts'
 import type { Version } from './version.ts'
 
 /**
- * Which nodes must have a write before it is acknowledged: the loader, a majority, or all nodes. See
- * `docs/guarantees/stores.md`.
+ * Which nodes must have a write before it is acknowledged: a majority of the voters, or all nodes. `'local'` means the
+ * same as `'majority'`. See `docs/guarantees/stores.md`.
  */
 export type Durability = 'local' | 'majority' | 'all'
 

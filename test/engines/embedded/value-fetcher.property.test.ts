@@ -14,7 +14,7 @@ it('after any mix of answers, deletions, aborts and failovers, every caller is s
   for (const random of randomRuns(15)) {
     const missing = new Map<string, number>()
     const read = (key: string) => ({ version, missingBytes: missing.get(key), restore: () => missing.delete(key) })
-    const replica = { leader: 'a', nodes: MEMBERS, table: { read } }
+    const replica = { loader: 'a', nodes: MEMBERS, table: { read } }
     const context = { clock: new FakeClock(), options: { members: MEMBERS, heartbeat: 1000, lease: 5000 } }
     const requests: { to: string; key: string }[] = []
     const fetcher = new ValueFetcher(
@@ -48,7 +48,7 @@ it('after any mix of answers, deletions, aborts and failovers, every caller is s
         missing.delete(key)
         fetcher.changed(key)
       } else {
-        replica.leader = random.pick(MEMBERS)
+        replica.loader = random.pick(MEMBERS)
         fetcher.tick(0)
       }
     }

@@ -4,7 +4,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Reads } from '../../../src/engines/database/reads.ts'
-import { PendingCalls } from '../../../src/engines/embedded/pending-calls.ts'
+import { PendingRequests } from '../../../src/engines/embedded/pending-requests.ts'
 import { Table } from '../../../src/engines/embedded/replication/log/table.ts'
 import { Replica } from '../../../src/engines/embedded/replication/raft/replica.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
@@ -114,8 +114,8 @@ describe('a computation that outlasts its loader', () => {
     await row.begun.promise
 
     await loader.leave()
-    using _lease = vi.spyOn(PendingCalls.prototype, 'lease').mockImplementationOnce(async function (
-      this: PendingCalls,
+    using _lease = vi.spyOn(PendingRequests.prototype, 'lease').mockImplementationOnce(async function (
+      this: PendingRequests,
       ...args
     ) {
       if (when === 'before') await store.delete('k')
@@ -136,8 +136,8 @@ describe('a computation that outlasts its loader', () => {
     await row.begun.promise
     await loader.leave()
 
-    using _lease = vi.spyOn(PendingCalls.prototype, 'lease').mockImplementationOnce(async function (
-      this: PendingCalls,
+    using _lease = vi.spyOn(PendingRequests.prototype, 'lease').mockImplementationOnce(async function (
+      this: PendingRequests,
       ...args
     ) {
       const { commitTo } = Replica.prototype

@@ -134,7 +134,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   #call(address: string, method: string, args: readonly unknown[], sequence?: MessageSequence): Promise<unknown> {
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
     const routed = new ActorCall(this.#client, targetOf(address, method), args, settings)
-    return sequence === undefined ? routed.call.start() : startInSequence(routed, sequence)
+    return sequence === undefined ? routed.outgoing.start() : startInSequence(routed, sequence)
   }
 
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */

@@ -3,7 +3,7 @@ import type { ActorCall } from '../actor-call.ts'
 /** The `(onMessage)` calls of one socket. */
 export interface MessageSequence {
   /** The latest call, until it has settled. */
-  last: ActorCall['call'] | undefined
+  last: ActorCall['outgoing'] | undefined
   /** A call has failed, so no further message may be sent. */
   isBroken: boolean
 }
@@ -16,7 +16,7 @@ export interface MessageSequence {
  * can thus pass a failed one only in a new attempt. The router may start that attempt as soon as the failed call has
  * settled, so the later calls must fail first, and cannot wait for the rejection.
  */
-export function startInSequence({ call }: ActorCall, sequence: MessageSequence): Promise<unknown> {
+export function startInSequence({ outgoing: call }: ActorCall, sequence: MessageSequence): Promise<unknown> {
   call.onFailing = () => {
     sequence.isBroken = true
   }

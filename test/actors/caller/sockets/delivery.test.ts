@@ -65,7 +65,7 @@ describe("a socket's messages", () => {
     bob.say('other')
     ada.say('c')
     await expect.poll(() => attempt.mock.contexts, EVENTUALLY).toHaveLength(4)
-    ;(attempt.mock.contexts[1] as ActorCall).call.timeOut()
+    ;(attempt.mock.contexts[1] as ActorCall).outgoing.timeOut()
     ada.say('d')
 
     expect(await ada.closed).toMatchObject({ code: 1011 })

@@ -71,7 +71,7 @@ export class Scene implements SimulationObserver {
 
   expectEqual(): void {
     const [first, ...others] = this.all.map(({ replica }) => ({
-      loader: typeof replica.leader,
+      loader: typeof replica.loader,
       entries: Array.from(replica.table.entries(), ([key, { version }]) => `${key} ${version}`).sort(),
     }))
     expect(first?.loader).toBe('string')

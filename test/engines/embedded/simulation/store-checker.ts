@@ -406,8 +406,8 @@ class Schedule implements SimulationObserver {
     const [first, ...others] = [...this.#simulation.processes.values()]
     if (first === undefined) return
     for (const process of [first, ...others]) {
-      const { leader, missing } = process.replica
-      if (leader === undefined) this.#fail(`${process.client} has no loader after the faults: ${missing}`)
+      const { loader, status } = process.replica
+      if (loader === undefined) this.#fail(`${process.client} has no loader after the faults: ${status.missing}`)
     }
     const expected = contents(first)
     for (const other of others) {

@@ -403,14 +403,14 @@ class VoterSchedule implements SimulationObserver {
       const isIntact = this.#durableShare === 1 && !this.#options.splits && this.#acknowledged.length > 0
       if (isIntact) this.#fail(`every directory is back, but ${this.#describe()}`)
       const contact = this.#all.find(
-        ({ replica }) => replica.lineage.split === undefined && replica.leader === undefined,
+        ({ replica }) => replica.lineage.split === undefined && replica.loader === undefined,
       )
       if (contact !== undefined && !this.#all.some(({ replica }) => replica.acceptsWrites)) this.#recover(contact)
       this.#runUntil(() => this.#isWritable)
     }
 
     const hasLeader = this.#all.some(({ replica }) => replica.acceptsWrites)
-    const active = this.#all.filter(({ replica }) => replica.leader !== undefined)
+    const active = this.#all.filter(({ replica }) => replica.loader !== undefined)
     if (!this.#options.splits && !(hasLeader && this.#isWritable)) this.#fail(`after a recovery, ${this.#describe()}`)
     const last = active.map((process) => this.#write(process))
     this.#runUntil(() => last.every((key) => !this.#pending.has(key)))
@@ -432,7 +432,7 @@ class VoterSchedule implements SimulationObserver {
     const active = this.#all.filter(({ replica }) => replica.lineage.split === undefined)
     return active.every(
       ({ replica }) =>
-        replica.status.ready && replica.leader !== undefined && replica.leader === active[0]?.replica.leader,
+        replica.status.ready && replica.loader !== undefined && replica.loader === active[0]?.replica.loader,
     )
   }
 
@@ -442,7 +442,7 @@ class VoterSchedule implements SimulationObserver {
     // A node that has only just lost its leader gives no reason yet.
     const silent = new Set(this.#all)
     this.#runUntil(() => {
-      for (const process of silent) if (process.replica.leader ?? process.replica.status.missing) silent.delete(process)
+      for (const process of silent) if (process.replica.loader ?? process.replica.status.missing) silent.delete(process)
       return silent.size === 0
     })
     for (const { client } of silent) this.#fail(`${client} gives no reason`)

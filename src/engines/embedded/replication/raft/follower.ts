@@ -64,7 +64,7 @@ export class Follower {
       election.enterTerm(term, peer)
       replica.leaderTerm = term
       // The new leader has none of this node's requests, even if it runs on the same node as the last one.
-      replica.setLeader(undefined, 'election')
+      replica.setLoader(undefined, 'election')
       if (!this.#isTermSaved) election.saveTerm(() => this.replyOnceStored())
     } else if (peer !== election.termHolder) return false
 
@@ -87,7 +87,7 @@ export class Follower {
     }
 
     const leader = append.acceptsWrites ? peer : undefined
-    if (leader !== replica.leader) replica.setLeader(leader)
+    if (leader !== replica.loader) replica.setLoader(leader)
     this.#termStart = append.termStart
     this.#lastSentAt = append.sentAt
     this.#readyIndex = append.commitIndex
@@ -268,7 +268,7 @@ export class Follower {
     this.leader = undefined
     this.#readyIndex = Number.POSITIVE_INFINITY
     this.isUpToDate = false
-    if (this.#replica.leader !== undefined) this.#replica.setLeader(undefined, reason)
+    if (this.#replica.loader !== undefined) this.#replica.setLoader(undefined, reason)
   }
 
   /** Also forgets how far the log has matched the leader's. */

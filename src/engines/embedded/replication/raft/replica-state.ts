@@ -26,7 +26,7 @@ export interface ReplicaState extends ComparisonContext {
   readonly owners: EphemeralOwners
   readonly ticks: TickScheduler
   readonly storeId: string | undefined
-  readonly leader: string | undefined
+  readonly loader: string | undefined
   readonly commitIndex: number
   readonly quota: Quota
   readonly diskRefusal: Refusal | undefined
@@ -43,7 +43,7 @@ export interface ReplicaState extends ComparisonContext {
   transferLeadership(successor: string, reason: LeaderLossReason): void
   stepDown(reason: LeaderLossReason): void
   standDown(reason: LeaderLossReason): void
-  setLeader(name: string | undefined, reason?: LeaderLossReason): void
+  setLoader(name: string | undefined, reason?: LeaderLossReason): void
   updateVoters(configuration?: Configuration): void
   findVoters(): void
 }

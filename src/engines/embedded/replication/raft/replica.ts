@@ -60,6 +60,9 @@ import { Voters } from './voters.ts'
  * Safety does not depend on clocks: if they drift by more than 10%, only availability suffers. Reads do not rely on
  * the lease either: see `LeadershipCheck`.
  *
+ * **Followers can commit first.** An append says which entries lack only the receiver's copy for a quorum. The follower
+ * applies them once it has stored them, which saves a round trip. See `commitIfStored`.
+ *
  * **Loaders.** Only the nodes in the `loader` option accept writes, but any voter can be elected, because those nodes
  * may lack committed entries. A leader that may not accept writes brings a `loader` node up to date, and then transfers
  * leadership to it.
@@ -112,10 +115,10 @@ export class Replica implements ReplicaState {
    */
   leaderTerm: RaftTerm = noTerm
   /**
-   * The current leader, if it is known and accepts writes. The public API calls it the loader. Invariant: it names this
-   * node whenever {@link acceptsWrites} is true. It changes only in {@link setLeader}, so that no request misses a change.
+   * The current leader, if it is known and accepts writes. Invariant: it names this
+   * node whenever {@link acceptsWrites} is true. It changes only in {@link setLoader}, so that no request misses a change.
    */
-  leader: string | undefined
+  loader: string | undefined
   /**
    * The highest index that all nodes are known to have stored. Invariant: on a leader, `allIndex <= commitIndex`. A new
    * leader starts from 0 and its followers copy its value, so it can decrease.
@@ -206,7 +209,7 @@ export class Replica implements ReplicaState {
       case 'refused':
       case 'lease-answer':
       case 'lease-lost':
-        return peer === this.leader ? this.requests.answered(message) : undefined
+        return peer === this.loader ? this.requests.answered(message) : undefined
       case 'hello':
         return this.handshake.step(peer, message)
       case 'bye':
@@ -257,17 +260,17 @@ export class Replica implements ReplicaState {
     }
     if (this.requests.allSent) return
 
-    const { leader } = this
-    if (leader === undefined || !this.peers.has(leader)) {
+    const { loader } = this
+    if (loader === undefined || !this.peers.has(loader)) {
       const refusal = this.isSearching && this.lineage.split === undefined ? undefined : this.status.refusal()
       if (refusal !== undefined) this.requests.refuseAll(refusal)
       return
     }
 
     const requests = [...this.requests.takeWrites(false)]
-    if (requests.length > 0) this.send(leader, { kind: 'submit', requests })
+    if (requests.length > 0) this.send(loader, { kind: 'submit', requests })
 
-    for (const request of this.requests.takeLeases()) this.send(leader, request)
+    for (const request of this.requests.takeLeases()) this.send(loader, request)
   }
 
   /** Called when this save and all earlier saves are on disk. */
@@ -381,7 +384,7 @@ export class Replica implements ReplicaState {
 
   #tellLeader(message: LeaseEnd | Used): void {
     if (this.acceptsWrites) this.leading?.step(this.options.self, message)
-    else if (this.leader !== undefined) this.send(this.leader, message)
+    else if (this.loader !== undefined) this.send(this.loader, message)
   }
 
   // Time
@@ -454,7 +457,7 @@ export class Replica implements ReplicaState {
     this.allIndex = 0
     this.handshake.greetStrangersSoon()
     this.leading = new Leader(this, termStart, canStart)
-    this.setLeader(this.acceptsWrites ? this.options.self : undefined, 'election')
+    this.setLoader(this.acceptsWrites ? this.options.self : undefined, 'election')
   }
 
   /** Stops leading. Does nothing on a node that is not the leader. */
@@ -463,7 +466,7 @@ export class Replica implements ReplicaState {
     this.leading.end()
     this.leading = undefined
     this.election.postpone(this.options.heartbeat)
-    this.setLeader(undefined, reason)
+    this.setLoader(undefined, reason)
   }
 
   /** Stops leading, campaigning and following, because the log or the ids that those relied on are about to change. */
@@ -482,10 +485,10 @@ export class Replica implements ReplicaState {
   }
 
   /** Sets the leader that accepts writes. Unanswered requests are resent. @param reason why the old one is gone */
-  setLeader(name: string | undefined, reason: LeaderLossReason = 'resigned'): void {
-    const changed = this.leader !== name
-    if (changed && this.leader !== undefined) this.#lostLeader = { name: this.leader, reason }
-    this.leader = name
+  setLoader(name: string | undefined, reason: LeaderLossReason = 'resigned'): void {
+    const changed = this.loader !== name
+    if (changed && this.loader !== undefined) this.#lostLeader = { name: this.loader, reason }
+    this.loader = name
     this.requests.leaderChanged()
     if (changed) this.emit({ kind: 'leader', name, lost: this.#lostLeader })
   }

@@ -53,8 +53,8 @@ export class ReplicaStatus {
 
   /** Whether this node has caught up with a loader, or is one. It may still await its promotion. */
   get isCurrent(): boolean {
-    const { follower, leader, leading } = this.#replica
-    return leading?.acceptsWrites ? leading.ready && leading.hasStarted : leader !== undefined && follower.isUpToDate
+    const { follower, loader, leading } = this.#replica
+    return leading?.acceptsWrites ? leading.ready && leading.hasStarted : loader !== undefined && follower.isUpToDate
   }
 
   /** A sole voter cannot lead without a disk. But it is its own quorum, so whatever it has stored is committed. */
@@ -95,10 +95,10 @@ export class ReplicaStatus {
   }
 
   get role(): 'loader' | 'follower' | 'recovering' | 'joining' {
-    const { copy, leader, leading, options, voters } = this.#replica
+    const { copy, loader, leading, options, voters } = this.#replica
     if (leading?.acceptsWrites) return 'loader'
     if (options.members !== undefined && copy.mayVote && !voters.includesSelf) return 'recovering'
-    return leader === undefined ? 'joining' : 'follower'
+    return loader === undefined ? 'joining' : 'follower'
   }
 
   /** A human-readable reason why the replica is not ready. Undefined if it only needs more time. */

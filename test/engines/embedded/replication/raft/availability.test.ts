@@ -113,7 +113,7 @@ describe('a follower', () => {
   it('is not cut off from its peers by the limit on term jumps, however high its own term is', () => {
     const a = startVoter({}, { currentTerm: term(`${2 ** 27}b`) })
     a.receive('b', append(`${2 ** 27}b`, '1b:3'))
-    expect(a.replica.leader).toBe('b')
+    expect(a.replica.loader).toBe('b')
   })
 })
 

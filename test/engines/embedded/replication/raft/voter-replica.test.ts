@@ -21,7 +21,7 @@ describe('a voter', () => {
     scene.simulation.pause(loader)
     scene.simulation.pause(scene.others(loader)[1] as never)
     scene.run(8000)
-    expect(follower?.replica.leader).toBeUndefined()
+    expect(follower?.replica.loader).toBeUndefined()
     for (const process of scene.all) if (process.paused) scene.simulation.resume(process)
     scene.run(20_000)
     scene.expectEqual()
@@ -55,7 +55,7 @@ describe('a voter', () => {
     }
     scene.simulation.links.block(loader.name, follower?.name as string)
     scene.run(20_000)
-    expect(follower?.replica.leader).toBeUndefined()
+    expect(follower?.replica.loader).toBeUndefined()
     scene.simulation.links.unblockAll()
     scene.run(5000)
     expect(loader.replica.leaderTerm).toEqual(leaderTerm)

@@ -60,7 +60,7 @@ describe('a voter', () => {
     const a = startVoter()
     expect(a.receive('c', voteRequest('2b'))).toEqual([])
     a.receive('c', append('2b', '1b:3'))
-    expect(a.replica.leader).toBeUndefined()
+    expect(a.replica.loader).toBeUndefined()
   })
 
   it('votes for and follows a node that is not in its configuration, which may be outdated', () => {
@@ -68,7 +68,7 @@ describe('a voter', () => {
     a.receive('x', hello('x'))
     expect(grants(a, '2x')).toBe(true)
     a.receive('x', append('2x', '1b:3'))
-    expect(a.replica.leader).toBe('x')
+    expect(a.replica.loader).toBe('x')
   })
 
   it('ignores the vote requests and appends of another store', () => {

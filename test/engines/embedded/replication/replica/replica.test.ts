@@ -26,13 +26,13 @@ describe('a replica', () => {
     const a = startFollower()
     a.receive('b', message)
     a.receive('b', append('1b', '1b:3', { entries: entries('1b:4') }))
-    expect([a.replica.nodes, a.replica.leader, a.replica.log.last]).toEqual([['c'], undefined, at('1b:3')])
+    expect([a.replica.nodes, a.replica.loader, a.replica.log.last]).toEqual([['c'], undefined, at('1b:3')])
   })
 
   it('treats a hello from a new process of its leader as the loss of that leader', () => {
     const a = startFollower()
     a.receive('b', { ...hello('b'), client: 'b#2' })
-    expect([a.replica.leader, a.replica.isConnected('b')]).toEqual([undefined, true])
+    expect([a.replica.loader, a.replica.isConnected('b')]).toEqual([undefined, true])
   })
 
   it('that leads steps down before it handles anything that follows the end of its lease', () => {

@@ -56,7 +56,7 @@ interface Written extends Applied {
  * The writes and leases that callers on this node wait for. Turns each call into a numbered request to the replica, and
  * settles the caller's promise when the replica reports the result.
  */
-export class PendingCalls {
+export class PendingRequests {
   /** See `StoreEngine.catchUp`. */
   readonly catchUp: (signal: AbortSignal) => Promise<void>
   readonly #context: EngineContext
@@ -76,7 +76,7 @@ export class PendingCalls {
     context: EngineContext,
     replica: Replica,
     handle: (event: (now: number) => void) => void,
-    catchUp: PendingCalls['catchUp'],
+    catchUp: PendingRequests['catchUp'],
   ) {
     this.catchUp = catchUp
     this.#context = context
@@ -228,7 +228,7 @@ export class PendingCalls {
     const waiter = this.#writes.take(request) ?? this.#leases.take(request)
     if (waiter === undefined) return
     const { key } = waiter
-    const node = this.#replica.leader
+    const node = this.#replica.loader
     waiter.reject(code === 'ERR_LIMIT' ? new TsunagiError(code, message) : new StoreError(code, message, { node, key }))
   }
 
@@ -344,12 +344,12 @@ export class PendingCalls {
 
   #timeoutError(timeout: number): Error {
     const { name } = this.#context
-    const { diskRefusal, leader, status } = this.#replica
+    const { diskRefusal, loader, status } = this.#replica
     const { directoryProblem, missing } = status
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
     const stall = explainStall(timeout)
-    if (leader !== undefined) {
+    if (loader !== undefined) {
       const message = `the store ${name} did not answer within ${Math.round(timeout)} ms`
       return new TsunagiError('ERR_TIMEOUT', stall === undefined ? message : `${message}: ${stall}`)
     }
@@ -387,7 +387,7 @@ class HeldLease implements Lease {
   hasSeenDeletion = false
   /** The lease that has replaced this one in `leasedKeys`, so that no deletion can fall between the two. */
   successor: HeldLease | undefined
-  readonly #calls: PendingCalls
+  readonly #calls: PendingRequests
   readonly #request: number
   /** How long the lease can be held, in milliseconds. */
   readonly #holdMs: number
@@ -399,7 +399,7 @@ class HeldLease implements Lease {
   #error: Error | undefined
 
   constructor(
-    calls: PendingCalls,
+    calls: PendingRequests,
     request: number,
     key: string,
     hold: number,
