@@ -327,6 +327,8 @@ describe('a member', () => {
     await using stage = await DiskStage.start(members)
     const [store] = members.map((name) => stage.open(name, members)) as [Store]
     const reason = () => stage.nodes.get('c')?.unreadyReason({ quorum: true })
+    // Until the founding has given b its vote, the store cannot do without c.
+    await stage.finish(store.put('k', 0, { durability: 'all' }))
     await stage.until(() => reason() === undefined)
     stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('c')) ? 'EIO' : undefined)
     await stage.finish(store.put('k', 1))
