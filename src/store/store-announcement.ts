@@ -1,10 +1,12 @@
 import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
-import { atom, type Pid, type Term, tuple } from '../erlang/term/index.ts'
+import { type Atom, atom, type Pid, type Term, tuple } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { StoreCore } from './values/store-core.ts'
 
 const SCOPE = 'tsunagi_stores'
+/** A Tsunagi peer looks like a BEAM node until its hello arrives. Mistaking a slow one only opens the scope needlessly. */
+const HELLO_WAIT_MS = 250
 
 /**
  * Lets BEAM nodes find a store. Its GenServer is in the `pg` group `{Name, Cluster}` while this node has the data and
@@ -26,15 +28,16 @@ export class StoreAnnouncement {
     this.#pid = pid
     this.#group = tuple(atom(core.options.name), internals.clusters.label)
 
-    core.onClose(
-      internals.follow({
-        up: (peer) => {
-          if (internals.isOurs(peer) || this.#scope !== undefined) return
-          this.#scope = host.pg(SCOPE)
-          this.update()
-        },
-      }),
-    )
+    const openFor = (peer: Atom): void => {
+      const isBeam = internals.linkTo(peer) !== undefined && !internals.isOurs(peer)
+      if (!isBeam || this.#scope !== undefined || core.closed || host.closed) return
+      this.#scope = host.pg(SCOPE)
+      this.update()
+    }
+    const up = (peer: Atom): void => {
+      if (!internals.isOurs(peer)) internals.clock.after(HELLO_WAIT_MS, () => openFor(peer))
+    }
+    core.onClose(internals.follow({ up }))
     core.engine.ready({ timeout: Number.POSITIVE_INFINITY }).then(
       () => {
         this.#hasData = true

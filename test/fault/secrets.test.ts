@@ -133,7 +133,11 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
     },
   })
   const friend = await start('friend', { tls, listen: false })
+  // The app cannot found a store, because one of its topologies fails.
+  await friend.store({ name: 'kv' }).ready()
   await friend.connect(at(app))
+  const kv = app.store({ name: 'kv' })
+  await kv.ready()
 
   // Failed handshakes, in both directions.
   const stranger = await start('stranger', { tls, cookie: OTHER_COOKIE })
@@ -181,8 +185,6 @@ it('no secret appears in a log, error, snapshot, report, reply or command output
   const crashes = log.messages('error').length
   app.spawn(() => Promise.reject(new Error('crashed')))
   await expect.poll(() => log.messages('error').length).toBeGreaterThan(crashes)
-  const kv = app.store({ name: 'kv' })
-  await kv.ready()
   await app
     .pubsub('App')
     .ready({ nodes: 0 } as never)
