@@ -24,9 +24,9 @@ interface Incomplete {
   readonly copy?: {
     /** The outline of each field that the original had. Version 0.6.0 did not record them. */
     readonly received: ReadonlyMap<string, unknown> | undefined
-    /** The fields whose values only stand in for the defaults. */
-    readonly placeholders: readonly string[]
   }
+  /** The fields whose values only stand in for the defaults. */
+  readonly placeholders?: readonly string[]
 }
 
 const incomplete = new WeakMap<object, Incomplete>()
@@ -84,8 +84,8 @@ function rejectLostFields(module: string, struct: Struct, defaults: Struct): voi
 
 /** Leaves a struct with only the fields that it was given, which its module must define. */
 function checkGivenFields(module: string, struct: Struct, defaults: Struct): void {
-  const { copy } = incomplete.get(struct) ?? {}
-  for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
+  const { copy, placeholders = [] } = incomplete.get(struct) ?? {}
+  for (const key of placeholders) struct.delete(atom(key))
 
   // A received key is always kept. It may come from `Map.put/3`, or from a node that is newer than the one that was asked.
   const extra = [...struct.keys()].find((key) => !defaults.has(key) && !copy?.received?.has(String(key)))

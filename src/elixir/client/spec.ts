@@ -4,7 +4,7 @@ import type { Term } from '../../erlang/term/term.ts'
 import { ValueEncoder } from './convert.ts'
 import { type Type, term } from './type.ts'
 
-/** A trailing parameter that has a default value in Elixir. */
+/** A parameter that has a default value in Elixir. */
 export interface OptionalParameter {
   readonly optional: Type
 }
@@ -27,7 +27,7 @@ export function spec(name: string, parameters: readonly (Type | OptionalParamete
   return { name, parameters, result }
 }
 
-/** Marks a trailing parameter that has a default value. */
+/** Marks a parameter that has a default value. Only trailing ones can be left out. */
 export function optional(type: Type): OptionalParameter {
   return { optional: type }
 }
@@ -44,20 +44,40 @@ function takes({ parameters }: Spec, count: number): boolean {
   return count <= parameters.length && parameters.slice(count).every((parameter) => 'optional' in parameter)
 }
 
+function hasDefault({ parameters }: Spec, index: number): boolean {
+  return 'optional' in (parameters[index] ?? term)
+}
+
+/** Whether a call keeps its meaning without the last of `count` arguments. */
+function canOmitLast(clauses: readonly Spec[], count: number): boolean {
+  // With `f(a \\ 1, b)`, the shorter call would take the argument for `a` as `b`.
+  const shifts = (it: Spec): boolean =>
+    takes(it, count) && !hasDefault(it, count - 1) && it.parameters.slice(0, count).some((_, i) => hasDefault(it, i))
+  return clauses.some((it) => takes(it, count - 1)) && !clauses.some(shifts)
+}
+
 /**
  * Converts arguments with the first clause that fits them, which is also the overload that TypeScript chooses.
  *
- * @throws EncodeError if no clause fits; OptionError for the wrong number of arguments
+ * @throws EncodeError if no clause fits, or if a default argument is skipped; OptionError for the wrong number of
+ *   arguments
  */
 export function prepareCall(clauses: readonly Spec[], given: readonly unknown[]): PreparedCall {
   // As in JavaScript, passing `undefined` selects a parameter's default.
   const values = [...given]
-  while (values.length > 0 && values.at(-1) === undefined && clauses.some((it) => takes(it, values.length - 1))) {
-    values.pop()
+  while (values.length > 0 && values.at(-1) === undefined && canOmitLast(clauses, values.length)) values.pop()
+
+  const candidates = clauses.filter((it) => takes(it, values.length))
+  const skipped = values.findIndex((value, i) => value === undefined && candidates.some((it) => hasDefault(it, i)))
+  if (skipped !== -1) {
+    throw new EncodeError(
+      `argument ${skipped + 1} of ${clauses[0]?.name} is undefined, but only the last arguments can get their defaults. ` +
+        'Pass a value, or null for nil',
+    )
   }
 
   let firstError: EncodeError | undefined
-  for (const clause of clauses.filter((it) => takes(it, values.length))) {
+  for (const clause of candidates) {
     const encoder = new ValueEncoder({ canAskNode: true })
     const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
     try {

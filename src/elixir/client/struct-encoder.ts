@@ -54,11 +54,7 @@ export class StructEncoder {
   /** @param received the object's own term, or the term that the object replaces */
   encode(value: object, properties: Property[], received: Term): Term {
     const before = structModule(received) === this.#module ? dataFields(received) : new Map<string, Term>()
-    if (moduleOf(value) === undefined) {
-      // A new object must not inherit the fields of the struct that it replaces.
-      const given = this.#converter.encode(properties, this.#encoding, before)
-      return needsDefaults(atomMap([...given, ['__struct__', atom(this.#module)]]))
-    }
+    if (moduleOf(value) === undefined) return this.#new(value, properties, before)
     if (findOrigin(value) === undefined) return needsChecks(this.#copy(value, properties), this.#checks)
 
     const names = this.#converter.names(before)
@@ -71,6 +67,20 @@ export class StructEncoder {
     for (const [key, term] of atomFields(received) ?? [])
       if (!fields.has(key)) fields.set(key, withUndefinedAtoms(term))
     return needsChecks(atomMap(fields), this.#checks)
+  }
+
+  /** A new object must not inherit the fields of the struct that it replaces. */
+  #new(value: object, properties: Property[], before: ReadonlyMap<string, Term>): Map<Term, Term> {
+    const given = this.#converter.encode(properties, this.#encoding, before)
+
+    // A field that is `undefined` gets its default from a client. Anywhere else it is nil, so that the struct is whole.
+    const names = this.#converter.names(before)
+    const placeholders = Object.keys(value)
+      .map((name) => keyFor(name, names))
+      .filter((key) => !given.has(key) && !HIDDEN_FIELDS.includes(key))
+      .filter((key) => !this.#converter.isClosed || this.#converter.typeOf(key) !== undefined)
+    for (const key of placeholders) given.set(key, null)
+    return needsDefaults(atomMap([...given, ['__struct__', atom(this.#module)]]), { placeholders })
   }
 
   #copy(value: object, properties: readonly Property[]): Map<Term, Term> {
@@ -111,7 +121,8 @@ export class StructEncoder {
     const placeholders = outlines ? this.#placeholders(outlines, meta).filter(([key]) => !given.has(key)) : []
     return needsDefaults(atomMap([...given, ...placeholders, ['__struct__', atom(this.#module)]]), {
       ...(meta && { meta }),
-      copy: { received: outlines, placeholders: placeholders.map(([key]) => key) },
+      copy: { received: outlines },
+      placeholders: placeholders.map(([key]) => key),
     })
   }
 

@@ -68,8 +68,8 @@ export function uri(value: string | URL): Term {
 }
 
 /**
- * A struct: `struct('MyApp.Order', { id: 7 })`. A client adds the defaults of missing fields. Anywhere else, you must
- * include every field.
+ * A struct: `struct('MyApp.Order', { id: 7 })`. A client adds the defaults of missing and `undefined` fields. Anywhere
+ * else, you must include every field, and `undefined` is `nil`.
  *
  * @param meta `prefix` makes a client set the prefix of an Ecto struct, like `Ecto.put_meta/2`
  * @throws EncodeError (`ERR_ENCODE`) for a camelCase key inside a field without a type, because it may be data

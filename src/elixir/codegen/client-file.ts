@@ -255,9 +255,9 @@ class ClientFile {
     const context = this.#converterContext(this.#declarations.length)
     const entries = Array.from(nameMethods([...api.functions.keys()]), ([name, method]) => {
       const clauses = (api.functions.get(name) ?? []).map(({ parameters, result }) => {
-        const types = parameters.map(({ shape, isOptional }) => {
+        const types = parameters.map(({ shape, isOptional, hasLeadingDefault }) => {
           const code = printConverter(shape, context)
-          return isOptional ? call('optional', [code]) : code
+          return isOptional || hasLeadingDefault ? call('optional', [code]) : code
         })
         return call('spec', [quote(name), group('[', types, ']'), printConverter(result, context)])
       })

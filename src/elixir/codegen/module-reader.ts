@@ -147,7 +147,10 @@ async function readSignatures(
     }
     return [...calls, full].map((positions) => ({
       arity,
-      parameters: positions.map((i) => parameter(i, positions === full && i >= required)),
+      parameters: positions.map((i) => ({
+        ...parameter(i, positions === full && i >= required),
+        hasLeadingDefault: defaults[i] !== undefined && defaults.includes(undefined, i),
+      })),
       result,
       doc: doc?.text,
       deprecation: doc?.deprecation,

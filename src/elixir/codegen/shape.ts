@@ -84,6 +84,8 @@ export interface Parameter {
   readonly name: string
   readonly shape: Shape
   readonly isOptional: boolean
+  /** Set if the parameter has a default, but precedes one that has none, so that TypeScript cannot make it optional. */
+  readonly hasLeadingDefault?: boolean
 }
 
 /** The types of the parameters and the result in one clause of a spec. */

@@ -34,6 +34,7 @@ describeOtp(
       expect(await catalog.label('tea')).toBe('{:en, "tea", 1.0}')
       expect(await catalog.label('de', 'Tee')).toBe('{:de, "Tee", 1.0}')
       expect(await catalog.label('de', 'Tee', 2)).toBe('{:de, "Tee", 2.0}')
+      await expect(catalog.label(undefined as never, 'Tee')).rejects.toThrow('argument 1 of label is undefined')
     })
 
     it('chooses the clause that fits the arguments', async () => {

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { completeStructs } from '../../../src/elixir/client/defaults.ts'
 import { fromElixir, params, range, struct, t } from '../../../src/elixir/client/index.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
 import { atom, decode, print, type Term } from '../../../src/erlang/term/index.ts'
@@ -51,4 +52,12 @@ it('has struct() reject a camelCase key inside a field without a type', () => {
   expect(print(struct('Helpers.User', { userSettings: new Map([['darkMode', false]]) }))).toContain(
     `user_settings => ${DARK}`,
   )
+})
+
+it('has struct() send an undefined field as nil, unless a client adds its default', async () => {
+  const paid = struct('Helpers.Paid', { id: 7, couponCode: undefined }) as Map<Term, Term>
+  expect(paid.get(atom('coupon_code'))).toBeNull()
+
+  await completeStructs([paid], async () => struct('Helpers.Paid', { id: null, couponCode: 'none' }))
+  expect(paid.get(atom('coupon_code'))).toBe('none')
 })
