@@ -43,8 +43,9 @@ export interface PubSub extends EventEmitter<PubSubEvents>, AsyncDisposable {
 
   /**
    * Resolves when `nodes` other nodes have joined (default 1). With 0, it resolves when the membership of every
-   * connected node is known, so that a broadcast reaches all members. With an engine that has a connection, it resolves
-   * when the connection is up and `nodes` other nodes have joined (default 0).
+   * connected node is known, so that a broadcast reaches all members. In both cases, it also waits until every connected
+   * Phoenix node knows that this node has joined, so that their broadcasts arrive. With an engine that has a connection,
+   * it resolves when the connection is up and `nodes` other nodes have joined (default 0).
    *
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 5000), `ERR_CLOSED`; the signal's reason
    */

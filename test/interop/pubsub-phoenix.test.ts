@@ -274,6 +274,24 @@ describeOtp(
       })
     })
 
+    it.each([0, 1])('is ready for %i nodes only once Phoenix has processed its membership', async (nodes) => {
+      await startPubSub(elixir, name)
+      // An open scope already knows Phoenix's members, so only the join is outstanding.
+      await using earlier = (await openPubSub(elixir, node, `Earlier${name}`)).pubsub
+      await earlier.ready()
+      // The scope is suspended at a level below `sys`, so that it handles no message at all.
+      await elixir.eval(':erlang.suspend_process(Process.whereis(Phoenix.PubSub))')
+      await using opened = node.pubsub(name)
+      const stream = opened.subscribe(TOPIC)
+      const early = await opened.ready({ nodes, timeout: 200 }).catch((error) => error.code)
+      await elixir.eval(':erlang.resume_process(Process.whereis(Phoenix.PubSub))')
+      expect(early).toBe('ERR_TIMEOUT')
+
+      await opened.ready({ nodes })
+      await theirs(`broadcast("${TOPIC}", :ping)`)
+      expect(await next(stream)).toBe(PING)
+    })
+
     describe('pool size', () => {
       afterEach(async () => {
         await pubsub?.close()

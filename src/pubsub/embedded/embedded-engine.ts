@@ -140,13 +140,20 @@ export class EmbeddedPubSubEngine implements Engine {
   }
 
   async ready({ nodes = 1, ...limits }: ReadyOptions): Promise<void> {
-    if (nodes === 0) return await this.#scope.ready(limits)
     const { clock, name } = this.#context
     const enough = (): boolean => this.#peers.list.length >= nodes || this.#closed
-    const timeoutMessage = `fewer than ${nodes} other nodes joined the pub/sub ${name}`
-    await withTimeout({ clock, ...limits }, timeoutMessage, (signal) =>
-      until(enough, (changed) => this.#changed.add(changed), signal),
-    )
+    const timedOut = (): Error => {
+      const what = enough()
+        ? `not all connected nodes answered the pub/sub ${name}`
+        : `fewer than ${nodes} other nodes joined the pub/sub ${name}`
+      return new TsunagiError('ERR_TIMEOUT', `${what} within ${Math.round(limits.timeout ?? 5000)} ms`)
+    }
+
+    await withTimeout({ clock, ...limits }, timedOut, async (signal) => {
+      if (nodes === 0) await this.#scope.ready({ signal, timeout: Number.POSITIVE_INFINITY })
+      else await until(enough, (changed) => this.#changed.add(changed), signal)
+      if (!this.#closed) await (this.#scope as PgScopeImpl).announced(signal)
+    })
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the pub/sub ${name} is closed`)
   }
 

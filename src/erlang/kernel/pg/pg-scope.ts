@@ -191,6 +191,11 @@ export class PgScopeImpl extends EventEmitter<PgScopeEvents> implements PgScope 
     await this.#server.ready(options)
   }
 
+  /** See {@link ScopeServer.announced}. */
+  announced(signal: AbortSignal): Promise<void> {
+    return this.#server.announced(signal)
+  }
+
   /**
    * Calls `listener` with each connected node whose members are known, until the returned function is called.
    * It may be called with the same node again.
