@@ -28,6 +28,7 @@ const WORKLOADS = [
   { title: 'A broadcast of 5 fields to 1,000 iterators', topic: 'iterators', value: row(1), times: 100 },
   { title: 'A broadcast of 50 rows to 1,000 callbacks', topic: 'callbacks', value: rows, times: 20 },
   { title: 'A GenServer call that echoes 5 fields', topic: undefined, value: row(1), times: 20_000 },
+  { title: 'The same call, 1,000 at a time', topic: undefined, value: row(1), times: 20_000, batch: 1000 },
 ]
 
 if (process.argv[2] === '--child') await runChild(JSON.parse(process.argv[3] ?? ''))
@@ -76,10 +77,11 @@ async function runChild({ entry }) {
     pubsub.broadcast('callbacks', { [`field${i}`]: i, [`list${i}`]: [{ [`key${i}`]: i }] })
 
   const measure = async (/** @type {number} */ index) => {
-    const { topic, value, times } = /** @type {(typeof WORKLOADS)[number]} */ (WORKLOADS[index])
+    const { topic, value, times, batch = 1 } = /** @type {(typeof WORKLOADS)[number]} */ (WORKLOADS[index])
     const start = process.cpuUsage()
-    for (let i = 0; i < times; i++) {
-      if (topic === undefined) await server.call(value)
+    for (let i = 0; i < times; i += batch) {
+      if (batch > 1) await Promise.all(Array.from({ length: batch }, () => server.call(value)))
+      else if (topic === undefined) await server.call(value)
       else await new Promise((resolve) => setImmediate(resolve, pubsub.broadcast(topic, value)))
     }
     const { user, system } = process.cpuUsage(start)

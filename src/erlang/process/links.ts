@@ -4,6 +4,7 @@ import type { Term } from '../term/term.ts'
 import { NOPROC, sendReason } from './exit-reason.ts'
 import { type LinkEnd, type Peer, PeerLink, type ProcessEntry } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
+import { reasonForLocalReceiver } from './send.ts'
 
 // Links between processes. Operations requested by local processes come first, followed by handlers for peer signals.
 
@@ -63,7 +64,7 @@ export function breakLinks(table: ProcessTable, process: ProcessEntry, ends: Ite
       if (end.active) sendReason(reason, (value) => table.router.exit(process.pid, end.pid, value))
     } else {
       end.forgetLink(process.pid)
-      end.receiveExit('link', process.pid, reason)
+      end.receiveExit('link', process.pid, reasonForLocalReceiver(table, reason))
     }
   }
 }

@@ -29,14 +29,14 @@ import { replyReference } from './gen.ts'
 import { breakLinks, link, unlink } from './links.ts'
 import { Mailbox, type MailboxLimits, type Match, type ReceiveOptions, type Receiver, receive } from './mailbox.ts'
 import { cancelMonitor, demonitor, type Monitor, type MonitorOwner, monitor } from './monitors.ts'
-import type { LinkEnd, ProcessEntry } from './peer.ts'
+import { type LinkEnd, PeerMonitor, type ProcessEntry } from './peer.ts'
 import { checkSpawnOptions, type Process, type ProcessBody, type SpawnOptions } from './process.ts'
 import type { ProcessInfo, ProcessKind } from './process-info.ts'
 import type { ProcessTable } from './process-table.ts'
 import { reasonText } from './reason-text.ts'
 import type { References, ReferenceUse } from './references.ts'
 import type { MessageReceiver } from './router.ts'
-import { sendCast, sendExit, sendMessage } from './send.ts'
+import { reasonForLocalReceiver, sendCast, sendExit, sendMessage } from './send.ts'
 import { type Watcher, Watchers } from './watchers.ts'
 
 const MAILBOX_OVERFLOW = atom('mailbox_overflow')
@@ -121,7 +121,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
   deliver(message: Term, bytes: number): void {
     const calls = this.#relations?.calls
     if (calls !== undefined && calls.length > 0 && this.takeReply(message)) return
-    if (this.push(this.unpacked(message), bytes)) return
+    if (this.push(this.unpacked(message), bytes || undefined)) return
 
     if (this.#dropped !== undefined) {
       if (this.#dropped++ === 0) this.log('warn', 'is dropping messages: its mailbox is full')
@@ -208,8 +208,12 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     for (const pending of [...(calls ?? [])]) pending.callerEnded(this.endError())
     for (const alias of aliases ?? []) this.table.references.drop(alias.ref)
     for (const held of monitors ?? []) cancelMonitor(this.table, held)
-    if (links !== undefined) breakLinks(this.table, this, links.values(), this.#exited?.reason)
-    for (const watcher of watchers?.clear() ?? []) watcher.down(this.#exited?.reason)
+
+    const reason = this.#exited?.reason
+    if (links !== undefined) breakLinks(this.table, this, links.values(), reason)
+    for (const watcher of watchers?.clear() ?? []) {
+      watcher.down(watcher instanceof PeerMonitor ? reason : reasonForLocalReceiver(this.table, reason))
+    }
   }
 
   endError(): ExitError {

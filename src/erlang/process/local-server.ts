@@ -187,7 +187,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     if (!this.#isUrgent(message)) return super.deliver(message, bytes)
     // A request to stop keeps its place in the mailbox, but must not be lost if that is full.
     if (!this.#suspended && (message as Tuple)[0] === SYSTEM) return super.deliver(message, bytes)
-    if (this.#suspended || !this.push(message, bytes)) this.#pushUrgent(message)
+    if (this.#suspended || !this.push(message, bytes || undefined)) this.#pushUrgent(message)
   }
 
   #pushUrgent(message: Term): void {

@@ -5,6 +5,7 @@ import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
 import { deferred } from '../../base/wait.ts'
+import { messageBytes } from '../term/message-copy.ts'
 import type { Term } from '../term/term.ts'
 
 /**
@@ -77,7 +78,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
     return this.#queue === undefined ? 0 : this.#queue.length
   }
 
-  /** Total wire size of the queued messages. Messages from local processes count as 0. */
+  /** Total wire size of the queued messages. It is estimated for those from local processes. */
   get bytes(): number {
     return this.#queue === undefined ? 0 : this.#queue.bytes
   }
@@ -87,10 +88,11 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
   }
 
   /**
-   * Adds a message of `bytes` bytes. Returns false if the mailbox is full. An empty mailbox accepts a message of any
-   * size.
+   * Adds a message. Returns false if the mailbox is full. An empty mailbox accepts a message of any size.
+   *
+   * @param wireBytes undefined for a local message, which is measured only if it has to wait in the queue
    */
-  push(message: Term, bytes: number): boolean {
+  push(message: Term, wireBytes: number | undefined): boolean {
     if (this.#closed) return true
     if (!this.#deferred && (this.#loop !== undefined || this.#first !== undefined)) {
       if (!takeTurn()) this.#defer()
@@ -99,6 +101,7 @@ export abstract class Mailbox implements AsyncIterator<Term, undefined> {
 
     this.#queue ??= new MessageQueue()
     const queue = this.#queue
+    const bytes = wireBytes ?? messageBytes(message)
     const { mailboxMessages, mailboxBytes } = this.limits
     if (queue.length > 0 && (queue.length >= mailboxMessages || queue.bytes + bytes > mailboxBytes)) return false
 

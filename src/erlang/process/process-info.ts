@@ -12,7 +12,7 @@ export interface ProcessInfo {
   readonly kind: ProcessKind
   /** Number of messages waiting in the mailbox. */
   readonly mailboxLength: number
-  /** Total wire size of the queued messages, in bytes. Messages from local processes count as 0. */
+  /** Total wire size of the queued messages, in bytes. It is estimated for messages from local processes. */
   readonly mailboxBytes: number
   /** Number of messages dropped because the mailbox was full. Only counted with `overflow: 'drop'`. */
   readonly dropped: number

@@ -94,7 +94,7 @@ export interface MessageReceiver {
   /**
    * Receives a message. Must not throw.
    *
-   * @param bytes size of the message on the wire
+   * @param bytes size of the message on the wire; 0 for local messages
    * @param peer the node that sent it; undefined for local messages
    * @param as decodes the message again with other options. Works only until this method returns.
    * @param token the trace token that came with the message

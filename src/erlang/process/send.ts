@@ -5,6 +5,7 @@ import { Pid, Reference } from '../term/identifiers.ts'
 import { copyMessage } from '../term/message-copy.ts'
 import type { Term } from '../term/term.ts'
 import { type Destination, toAddress } from './address.ts'
+import { unencodableReason } from './exit-reason.ts'
 import { castMessage, isReply } from './gen.ts'
 import { removeRequestMonitor } from './monitors.ts'
 import type { ProcessTable } from './process-table.ts'
@@ -23,6 +24,15 @@ export abstract class LocalMessage {}
 /** Returns what a receiver on this node gets. @throws EncodeError */
 export function forLocalReceiver(from: Sender, message: Term): Term {
   return from.sharesMessages || message instanceof LocalMessage ? message : copyMessage(message, from.table.terms)
+}
+
+/** Returns the exit reason that a link or monitor on this node gets. Like `sendReason`, it never fails. */
+export function reasonForLocalReceiver(table: ProcessTable, reason: Term): Term {
+  try {
+    return copyMessage(reason, table.terms)
+  } catch (error) {
+    return unencodableReason(error)
+  }
 }
 
 /**

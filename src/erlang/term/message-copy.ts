@@ -1,9 +1,12 @@
 // A message to a receiver on the same node is copied, so that a program behaves the same on one node as on two. Plain data
 // is copied from a template. Everything else passes through the codec, which also rejects what could not be sent.
 import { detachBytes } from '../../base/detach-bytes.ts'
+import { estimateBytes } from '../../base/estimate-bytes.ts'
+import { isAtom } from './atom.ts'
 import { Decoder } from './decoder.ts'
 import { encodeTerm } from './encode.ts'
 import { exact } from './exact.ts'
+import { Pid, Reference } from './identifiers.ts'
 import { UnmarkedMaps } from './js-values.ts'
 import { copyLabel, noteFields } from './labeled-maps.ts'
 import { ExternalFun, Float, Fun, ImproperList, type Term, type TermOptions } from './term.ts'
@@ -52,6 +55,30 @@ export function messageTemplate(message: Term, terms: TermOptions): Template {
     encode(message, types)
     throw error
   }
+}
+
+/** Roughly what a number, an atom, a key or the header of a list takes on the wire. */
+const PART_BYTES = 8
+
+/**
+ * Estimates the wire size of a copied message, so that a mailbox holds about as many local messages as remote ones.
+ * The plain data of a copy is a tree, so it needs none of the bookkeeping that `estimateBytes` does for cycles.
+ */
+export function messageBytes(message: unknown, depth = 0): number {
+  if (typeof message === 'string') return PART_BYTES + message.length
+  if (typeof message !== 'object' || message === null) return PART_BYTES
+  if (isAtom(message) || message instanceof Pid || message instanceof Reference) return PART_BYTES
+  if (depth >= MAX_DEPTH) return estimateBytes(message)
+
+  let bytes = PART_BYTES
+  if (Array.isArray(message)) {
+    for (const item of message) bytes += messageBytes(item, depth + 1)
+  } else if (Object.getPrototypeOf(message) === Object.prototype || message instanceof ImproperList) {
+    for (const key in message) bytes += key.length + messageBytes(message[key as keyof object], depth + 1)
+  } else {
+    bytes += estimateBytes(message)
+  }
+  return bytes
 }
 
 class BuiltTemplate extends ObjectTemplate {

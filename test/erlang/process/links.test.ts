@@ -277,6 +277,36 @@ it('an unencodable exit reason still terminates the linked processes', async () 
   expect(exitStatus(other)).toEqual(tuple(atom('unencodable_reason'), 'a function is not a valid term'))
 })
 
+describe('a local exit reason', () => {
+  /** Ends a process, and returns the reason as two links, two monitors and a call receive it. */
+  async function receivedAs(reason: unknown): Promise<unknown[]> {
+    const exiting = await within(a.system)
+    const self = await within(a.system, { trapExit: true })
+    const linked = await within(a.system)
+    self.monitor(exiting.pid)
+    self.monitor(exiting.pid)
+    self.link(exiting.pid)
+    linked.link(exiting.pid)
+    const called = self.call(exiting.pid, 'request').catch((error) => error.reason)
+
+    a.system.find(exiting.pid)?.end(reason as Term)
+    const messages = [await self.receive(), await self.receive(), await self.receive()] as Term[][]
+    return [...messages.map((message) => message.at(-1)), exitStatus(linked), await called]
+  }
+
+  it('is copied for each receiver', async () => {
+    const reason = { unfinished: [1, 2, 3] }
+    const received = (await receivedAs(reason)) as (typeof reason)[]
+    expect(received).toEqual(new Array(5).fill(reason))
+    expect(new Set([reason, ...received].map(({ unfinished }) => unfinished)).size).toBe(6)
+  })
+
+  it('is replaced if it could not be sent to another node', async () => {
+    const replacement = tuple(atom('unencodable_reason'), 'a function has no Erlang form')
+    expect(await receivedAs(() => 1)).toEqual(new Array(5).fill(replacement))
+  })
+})
+
 it('a link or monitor that cannot be sent is rolled back', async () => {
   const [self, other] = [await within(a.system), await within(b.system)]
   const full = expect.objectContaining({ code: 'ERR_LINK_FULL' })

@@ -4,6 +4,7 @@ import { ExitError, exitEffect, toExitReason } from '../../../src/erlang/process
 import type { SpawnOptions } from '../../../src/erlang/process/process.ts'
 import { atom } from '../../../src/erlang/term/atom.ts'
 import { Pid } from '../../../src/erlang/term/identifiers.ts'
+import { messageBytes } from '../../../src/erlang/term/message-copy.ts'
 import { charlist, isTuple, type Term, tuple } from '../../../src/erlang/term/term.ts'
 import { FakeNetwork, type FakeNode } from './network.ts'
 import { idle, observer, until, within } from './observe.ts'
@@ -181,6 +182,17 @@ describe('a process', () => {
     expect(node.log.messages('warn')).toHaveLength(1)
   })
 
+  it.each([
+    ['bytes', Buffer.alloc(1000)],
+    ['nested strings', tuple(atom('rows'), [{ text: 'x'.repeat(1000) }])],
+    ['maps', new Map([[1, 'x'.repeat(800)]])],
+  ])('counts the %s in local messages toward mailboxBytes', async (_, message) => {
+    const node = one({ mailboxMessages: 100, mailboxBytes: 3500 })
+    const self = await within(node.system, { overflow: 'drop' })
+    for (let i = 0; i < 5; i++) node.system.send(self.pid, message)
+    expect([self.mailboxLength, self.dropped]).toEqual([3, 2])
+  })
+
   it('reports its mailbox length to itself and to outside code', async () => {
     const network = new FakeNetwork()
     const [a, b] = [network.node('a@host'), network.node('b@host')]
@@ -194,7 +206,7 @@ describe('a process', () => {
       name: 'slow',
       kind: 'process',
       mailboxLength: 2,
-      mailboxBytes: 10,
+      mailboxBytes: 10 + messageBytes('local'),
       dropped: 0,
       trapExit: true,
       links: 0,
