@@ -42,12 +42,13 @@ export function checkSchemas(schemas: unknown = {}, option = 'schemas'): Readonl
 
   const checked = new Map<string, SchemaPair>()
   for (const [name, given] of Object.entries(schemas)) {
+    if (given === undefined) continue
     const path = `${option}.${name}`
     if (typeof given !== 'object' || given === null || '~standard' in given) {
       throw new OptionError(path, given, '{ args, result }')
     }
     rejectUnknownOptions(given, ['args', 'result'], `${path}.`)
-    for (const [of, schema] of Object.entries(given)) checkSchema(schema, `${path}.${of}`)
+    for (const [of, schema] of Object.entries(given)) if (schema !== undefined) checkSchema(schema, `${path}.${of}`)
     checked.set(name, given)
   }
   return checked

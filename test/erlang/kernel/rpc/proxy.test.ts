@@ -91,6 +91,12 @@ describe('a proxy', () => {
     expect(calls).toEqual([])
   })
 
+  it('treats an undefined schema as a missing one', async () => {
+    const schemas = { add: { args: undefined, result: undefined }, wait: undefined }
+    const math = a.proxy<{ add(x: number, y: number): number; wait(): void }>(b.name, 'Elixir.Math', { schemas })
+    expect(await math.add(1, 2)).toBe(3)
+  })
+
   it('refuses unknown options and invalid schemas', () => {
     const proxy = (options: object) => () => a.proxy(b.name, 'Elixir.Math', options)
     expect(proxy({ retries: 1 })).toThrow(expect.objectContaining({ option: 'retries' }))
