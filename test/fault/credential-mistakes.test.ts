@@ -174,7 +174,9 @@ describe('an unencoded password', () => {
   it.each(Object.entries(engines))('is not shown if %s takes a part of it for the host', async (scheme, create) => {
     const part = `127.0.0.1:${await freePort()}`
     for (const rest of ['/hunter2', '?hunter2=x']) {
-      const failure = await storeFailure(create(`${scheme}://x@${part}${rest}@127.0.0.1`))
+      const url = `${scheme}://x@${part}${rest}@127.0.0.1`
+      // An engine rejects the URL at once if it can tell that it is wrong.
+      const failure = await Promise.resolve(url).then(create).then(storeFailure, show)
       expect(failure).toContain('percent-encoded')
       expect(failure).not.toMatch(new RegExp(`${part}|hunter2`))
     }

@@ -62,8 +62,8 @@ function isWellFormed(text: string): boolean {
   try {
     const { username, password, pathname, hash } = new URL(text)
     decodeURIComponent(`${username}:${password}`)
-    // A slash or a number sign in the password ends the host early, so that the user name would be taken for it.
-    return username !== '' || password !== '' || !`${pathname}${hash}`.includes('@')
+    // A slash or a number sign in the password ends the host early, so that a part of the login would be taken for it.
+    return !`${pathname}${hash}`.includes('@')
   } catch {
     return false
   }
