@@ -21,6 +21,13 @@ async function cutReplication(primary: RedisServer): Promise<void> {
   await primary.command('client', 'kill', 'type', 'replica')
 }
 
+/** Returns the primary of a new cluster's store, once its replica no longer counts as receiving its initial copy. */
+async function settledPrimary(servers: RedisCluster): Promise<RedisServer> {
+  const primary = await servers.primaryOf(SHOP.name)
+  await primary.waitFor(/state=online,offset=[1-9]/, 'info', 'replication')
+  return primary
+}
+
 async function expectNoAnswers(store: Store): Promise<void> {
   const calls = [store.put('k', 'unconfirmed', BRIEFLY), store.get('other', { consistent: true, ...BRIEFLY })]
   expect(await Promise.allSettled(calls)).toMatchObject([{ reason: TIMEOUT }, { reason: TIMEOUT }])
@@ -172,9 +179,9 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
   describeTools(`a cluster of ${program} and its replicas`, [program], () => {
     it('acknowledges nothing that a live replica lacks, so a failover loses no write', async () => {
       await using servers = await RedisCluster.start({ program, settings })
+      const primary = await settledPrimary(servers)
       await using nodes = await readyStores([redis(servers.url), redis(servers.url)], SHOP)
       const [remote, copy] = nodes.stores
-      const primary = await servers.primaryOf('a')
       await remote.increment('n')
 
       await cutReplication(primary)
@@ -188,9 +195,9 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
 
     it.for(['kill', 'freeze'] as const)('continues once the cluster has noticed the %s of a replica', async (how) => {
       await using servers = await RedisCluster.start({ program, settings })
+      const primary = await settledPrimary(servers)
       await using nodes = await readyStores([redis(servers.url)], SHOP)
       const [store] = nodes.stores
-      const primary = await servers.primaryOf('a')
       const { signal } = await holdLock(store, 'job')
 
       await servers.fail(await servers.replicaOf(primary), how)
