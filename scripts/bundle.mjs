@@ -4,7 +4,7 @@
 //
 // There is a single CommonJS build, so that `import`, `require` and Jest get the same classes. Each entry point also
 // has an ES module wrapper that exports the same names.
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { build, normalizePath } from 'vite'
@@ -65,6 +65,13 @@ for (const entry of entries) {
   const names = chunks.find(({ fileName }) => fileName === `${entry}.js`).exports.join(', ')
   write(`${entry}.mjs`, `import tsunagi from './${name}.js'\n\nexport const { ${names} } = tsunagi\n`)
   write(`${entry}.d.mts`, `export * from './${name}.js'\n`)
+}
+
+// A program that imports only `tsunagi` gets objects whose types other entry points export, such as a subscription. To
+// emit declarations for them, TypeScript must have loaded those entry points.
+const referenced = ['cluster', 'pubsub', 'store']
+for (const [file, extension] of Object.entries({ 'index.d.ts': 'js', 'index.d.mts': 'mjs' })) {
+  appendFileSync(join(top, 'dist', file), referenced.map((it) => `import './${it}/index.${extension}'\n`).join(''))
 }
 
 function write(name, text) {

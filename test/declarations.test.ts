@@ -98,6 +98,10 @@ export const loggingValues = (values: Values): Values => ({
 export const withStore = (node: TsunagiNode, store: Store): TsunagiNode => ({ ...node, store: () => store })
 `
 
+const RECEIVERS =
+  `node node.global node.pg() node.topology('dns') node.dashboard! store store.functions users watch client
+store.leader('billing') pubsub topic stream subscription presence`.split(/\s/)
+
 /** Imports nothing but the main entry point. */
 const APPLICATION = `
 import { startNode } from 'tsunagi'
@@ -105,6 +109,20 @@ import { startNode } from 'tsunagi'
 export const node = await startNode()
 export const store = node.store()
 export const pubsub = node.pubsub('App')
+export const topic = pubsub.topic('news')
+export const stream = pubsub.subscribe('news')
+export const subscription = pubsub.subscribe('news', { onMessage() {} })
+export const presence = pubsub.presence({ name: 'Presence' })
+export const users = store.namespace('users')
+export const watch = store.watch('visits')
+export const lock = store.lock('api')
+export const client = node.service('stock')
+
+/** Spells out the type of each property, and of each method's result. */
+declare function resultsOf<T>(target: T): {
+  [K in keyof T as K & string]: T[K] extends (...args: never) => infer Result ? Result : T[K]
+}
+${RECEIVERS.map((target, i) => `export const results${i} = resultsOf(${target})`).join('\n')}
 `
 
 const METHODS = {

@@ -2,6 +2,7 @@ export { type Broadcast, readBroadcast } from './channel-broadcast.ts'
 export type { Delivery, Dispatcher, OnMessage, Overflow, Recipient } from './delivery.ts'
 export { type MeshOptions, mesh } from './embedded/embedded-engine.ts'
 export type { DropCause, DropDetail, EngineFactory, ReadyOptions } from './engine.ts'
+export type { TopicCount } from './local-delivery.ts'
 export type { PresenceHandle } from './presence/owners.ts'
 export type { Presence } from './presence/presence.ts'
 export type {

@@ -13,6 +13,7 @@ export type {
 } from './engine/engine.ts'
 export { StoreError, type StoreErrorCode } from './engine/store-error.ts'
 export { Version } from './engine/version.ts'
+export type { CompiledFunction } from './functions/compile.ts'
 export { FunctionError } from './functions/definition.ts'
 export type { FunctionInfo, FunctionOptions, RunOptions } from './functions/function-library.ts'
 export type { DefineOptions, Distributable, Functions, VersionedSource } from './functions/functions.ts'
