@@ -8,6 +8,8 @@ import { envelope, ImproperList, isTuple, type Term, type Tuple, tuple } from '.
 export const GEN_CALL = atom('$gen_call')
 export const GEN_CAST = atom('$gen_cast')
 export const SYSTEM = atom('system')
+/** The request behind `sys:statistics(Pid, get)`. It changes nothing, whereas an unknown call can crash a server. */
+export const SYSTEM_PING = tuple(atom('debug'), tuple(atom('statistics'), atom('get')))
 const ALIAS = atom('alias')
 const aliasHead: readonly Term[] = [ALIAS]
 
