@@ -8,52 +8,47 @@ import { describe, expect, it } from 'vitest'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
-// Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test.
-const toLocks = [
-  'base',
-  'erlang/term',
-  'erlang/process',
-  'erlang/kernel',
-  'node',
-  'store/engine',
-  'store/values',
-  'store/locks',
-]
+// Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test. It lists the layers
+// of which any file may be imported. Of another group's layers, most offer only a few files.
+const shared = ['base', 'erlang/term']
+const toLocks = [...shared, 'store/engine', 'store/values', 'store/locks']
 const toStore = [...toLocks, 'store/services', 'store/functions', 'store/backup', 'store']
-const core = [...toStore, 'erlang/epmd', 'erlang/link', 'erlang/peers', 'calls', 'cluster', 'pubsub']
 const layers: Readonly<Record<string, readonly string[]>> = {
   base: [],
   'erlang/term': ['base'],
   'erlang/epmd': ['base'],
-  'erlang/link': ['base', 'erlang/term'],
-  'erlang/process': ['base', 'erlang/term'],
-  'erlang/peers': ['base', 'erlang/term', 'erlang/epmd', 'erlang/link', 'erlang/process'],
-  'erlang/kernel': ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers'],
-  calls: ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel'],
-  node: ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel', 'calls'],
-  cluster: ['base', 'erlang/term', 'erlang/peers', 'erlang/kernel', 'node'],
-  pubsub: ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node'],
-  'store/engine': ['base', 'erlang/term', 'erlang/kernel', 'node'],
-  'engines/embedded': ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node', 'store/engine'],
-  'engines/nats': ['base', 'erlang/term', 'pubsub'],
-  'engines/database': ['base', 'erlang/term', 'store/engine'],
-  'store/values': ['base', 'erlang/term', 'store/engine'],
-  'store/locks': ['base', 'erlang/term', 'store/engine', 'store/values'],
+  'erlang/link': shared,
+  'erlang/process': shared,
+  'erlang/peers': [...shared, 'erlang/epmd', 'erlang/link', 'erlang/process'],
+  'erlang/kernel': [...shared, 'erlang/link', 'erlang/process', 'erlang/peers'],
+  calls: [...shared, 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel'],
+  node: [...shared, 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel', 'calls'],
+  cluster: [...shared, 'erlang/peers', 'erlang/kernel', 'node'],
+  pubsub: [...shared, 'erlang/process', 'erlang/kernel', 'node'],
+  'store/engine': shared,
+  'engines/embedded': [...shared, 'store/engine'],
+  'engines/nats': shared,
+  'engines/database': [...shared, 'store/engine'],
+  'store/values': [...shared, 'store/engine'],
+  'store/locks': [...shared, 'store/engine', 'store/values'],
   'store/services': toLocks,
-  'store/functions': ['base', 'erlang/term', 'store/engine'],
+  'store/functions': [...shared, 'store/engine'],
   'store/backup': [...toLocks, 'store/functions'],
   store: toStore,
-  actors: [...toStore, 'calls', 'pubsub'],
-  observe: [...core, 'actors'],
-  'elixir/client': ['base', 'erlang/term', 'erlang/kernel', 'node', 'calls'],
-  adapters: ['base', 'erlang/term', 'start'],
-  'adapters/bullmq': ['base', 'erlang/term', 'start'],
-  'elixir/serve': ['base', 'erlang/term'],
-  'elixir/codegen': ['base', 'erlang/term', 'elixir/client'],
-  start: [...core, 'engines/embedded', 'engines/database', 'actors', 'observe'],
-  testing: [...core, 'actors', 'observe', 'start'],
-  config: ['base', 'erlang/term', 'cluster', 'start'],
-  cli: [...core, 'observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
+  actors: [...toStore, 'calls'],
+  observe: [...shared, 'erlang/link', 'erlang/process', 'erlang/peers', 'calls', 'actors'],
+  'elixir/client': shared,
+  adapters: [...shared, 'start'],
+  'adapters/bullmq': [...shared, 'start'],
+  'elixir/serve': shared,
+  'elixir/codegen': [...shared, 'elixir/client'],
+  start: [...shared, 'node', 'cluster', 'store', 'engines/embedded', 'actors', 'observe'],
+  testing: [...shared, 'observe', 'start'],
+  config: [...shared, 'start'],
+  cli: [
+    ...[...shared, 'erlang/epmd', 'erlang/peers', 'store/backup'],
+    ...['observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
+  ],
 }
 const names = Object.keys(layers)
 const subfolders = {
@@ -137,6 +132,15 @@ describe('the layer rules', () => {
       }
     }
     expect(forbidden(planted)).toEqual(expected)
+  })
+
+  it('allow only the files that another group offers', () => {
+    expect(
+      forbidden({
+        'src/store/planted.ts': ["import '../node/local-node.ts'", "import '../node/a.ts'"],
+        'src/testing/planted.ts': ["import '../store/store.ts'", "import '../store/store-impl.ts'"],
+      }),
+    ).toEqual({ 'src/store/planted.ts': [2], 'src/testing/planted.ts': [2] })
   })
 
   it('let a subfolder import only earlier subfolders and lower layers', () => {
