@@ -39,7 +39,7 @@ import { CallTurn, LocalTurn, MOVE, START, STOP, Turn } from '../runtime/turn.ts
 import type { TaskHost } from '../tasks/hosted-tasks.ts'
 import { dropReplies, mustRun } from './call-replies.ts'
 import { HostedContext } from './hosted-context.ts'
-import { Mailbox } from './mailbox.ts'
+import { TurnMailbox } from './mailbox.ts'
 import { ActorState } from './state.ts'
 import { type RunnerOwner, TurnRunner } from './turn-runner.ts'
 
@@ -54,7 +54,7 @@ export class Activation implements RunnerOwner {
   readonly host: ActivationHost
   readonly type: HostedClass
   readonly address: string
-  readonly mailbox: Mailbox = new Mailbox(this)
+  readonly mailbox: TurnMailbox = new TurnMailbox(this)
   readonly runner: TurnRunner = new TurnRunner(this)
   readonly context: HostedContext = new HostedContext(this)
   /** Set before any turn runs. */

@@ -13,7 +13,7 @@ const MIN_BACKLOG_WAIT_MS = 20
 type Rejection = readonly [code: 'ERR_LIMIT' | 'ERR_OVERLOADED', message: string]
 
 /** The turns that wait for an actor, and the limits on them. Whoever takes a turn out must refuse, requeue or run it. */
-export class Mailbox {
+export class TurnMailbox {
   readonly #activation: LiveActor
   #turns: Turn[] = []
   #backlog: Backlog | undefined

@@ -20,13 +20,13 @@ import type { Host, LiveActor } from '../runtime/live-actor.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, START, STOP, type Turn } from '../runtime/turn.ts'
 import { fireAlarm } from './alarm.ts'
 import { mustRun, saveReply } from './call-replies.ts'
-import type { Mailbox } from './mailbox.ts'
+import type { TurnMailbox } from './mailbox.ts'
 import { type ChangingActor, keepOrRollBack } from './turn-changes.ts'
 
 /** An `Activation`, which decides what its turns mean for its phase. */
 export interface RunnerOwner extends ChangingActor {
   readonly host: Host & { turnEnded(activation: LiveActor, turn: Turn, now: number): void }
-  readonly mailbox: Mailbox
+  readonly mailbox: TurnMailbox
   readonly isStopping: boolean
   needsInstance(turn: CallTurn): boolean
   createStartTurn(): Turn

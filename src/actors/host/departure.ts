@@ -54,7 +54,7 @@ export interface DepartureEnvironment {
  * or commit, and can simply be dropped. A *sweep* visits all actors and stops the others, and the lock is released once
  * only actors at rest are left.
  */
-export class Departure implements ShutdownParticipant {
+export class HostDeparture implements ShutdownParticipant {
   readonly #host: Host
   readonly #environment: DepartureEnvironment
   #phase: HostPhase = 'serving'

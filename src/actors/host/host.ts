@@ -34,7 +34,7 @@ import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from '../run
 import { TaskHandover } from '../tasks/task-handover.ts'
 import { WaitingTasks } from '../tasks/waiting-tasks.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
-import { Departure, type DepartureEnvironment } from './departure.ts'
+import { type DepartureEnvironment, HostDeparture } from './departure.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
 
 /** Bounds on the time between two searches for idle actors. */
@@ -49,7 +49,7 @@ export class ActorHost implements ActivationHost {
   readonly classes = new Map<string, HostedClass>()
   readonly problems: ActorProblems
   readonly backgroundWork = new Set<BackgroundWork>()
-  readonly departure: Departure
+  readonly departure: HostDeparture
   readonly taskHandover: TaskHandover = new TaskHandover(this)
   readonly waitingTasks: WaitingTasks = new WaitingTasks(this)
   readonly #live = new Map<string, Activation>()
@@ -64,7 +64,7 @@ export class ActorHost implements ActivationHost {
   #isSweeping = false
 
   constructor(environment: HostEnvironment, leaving: DepartureEnvironment) {
-    this.departure = new Departure(this, leaving)
+    this.departure = new HostDeparture(this, leaving)
     this.environment = environment
     this.problems = new ActorProblems(environment)
     this.#committer = new Committer(environment)

@@ -17,11 +17,11 @@ const IN_GRACE_PERIOD = tuple(atom('grace_period'))
  * A host's place among the other hosts: its lock, and the `pg` groups in `protocol/wire.ts`. Callers see the node as a
  * host only while it has a lock.
  */
-export class Membership implements DepartureEnvironment {
+export class HostMembership implements DepartureEnvironment {
   readonly shutdown: DepartureEnvironment['shutdown']
   /** Resolves when the host first has a lock, and rejects if its store closes before that. */
   readonly ready = deferred()
-  /** Set by {@link Membership.start}, like `#host`. */
+  /** Set by {@link HostMembership.start}, like `#host`. */
   lock!: HostLock
   #host!: ActorHost
   readonly #node: NodeInternals

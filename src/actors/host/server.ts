@@ -29,7 +29,7 @@ import { onUncaughtException } from './departure.ts'
 import { describeActor, listActors } from './directory.ts'
 import { ActorHost } from './host.ts'
 import { hasOtherHost, hasSurvived, watchHostLocks } from './host-lock.ts'
-import { Membership } from './membership.ts'
+import { HostMembership } from './membership.ts'
 import type { ActorsReport } from './report.ts'
 import { GroupTaskHosts } from './task-hosts.ts'
 import { Upkeep } from './upkeep.ts'
@@ -38,7 +38,7 @@ const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
 const PROBE = atom('probe')
 
 /**
- * Connects an {@link ActorHost} to a node and its store. Calls enter here. {@link Membership} makes the host known to
+ * Connects an {@link ActorHost} to a node and its store. Calls enter here. {@link HostMembership} makes the host known to
  * callers, and {@link Upkeep} does the work that no call asks for.
  */
 export class ActorServer {
@@ -46,7 +46,7 @@ export class ActorServer {
   readonly #client: ActorClient
   readonly #store: Store
   readonly #process: ServiceProcess
-  readonly #membership: Membership
+  readonly #membership: HostMembership
   readonly #taskHosts: GroupTaskHosts
   readonly #host: ActorHost
   readonly #upkeep: Upkeep
@@ -56,7 +56,7 @@ export class ActorServer {
     this.#client = client
     this.#store = store
     this.#process = this.#openProcess()
-    const membership = new Membership(internalsOf(node), client, storeInternals(store), this.#process)
+    const membership = new HostMembership(internalsOf(node), client, storeInternals(store), this.#process)
     this.#membership = membership
     this.#taskHosts = new GroupTaskHosts(client, this.#process, (host) => membership.canSucceed(host))
     this.#host = new ActorHost(this.#createEnvironment(), membership)

@@ -12,7 +12,7 @@ import { StorageCleanup } from '../storage/storage-cleanup.ts'
 import { StorageMoves } from '../storage/storage-moves.ts'
 import { watchUnhostedClasses } from './directory.ts'
 import type { ActorHost } from './host.ts'
-import type { Membership } from './membership.ts'
+import type { HostMembership } from './membership.ts'
 import { Rebalancer } from './rebalancer.ts'
 import { Responsibility } from './responsibility.ts'
 import { Wakes } from './wakes.ts'
@@ -37,7 +37,7 @@ export class Upkeep {
   readonly #wakes: Wakes
   readonly #closing = new AbortController()
 
-  constructor(host: ActorHost, client: ActorClient, store: Store, membership: Membership) {
+  constructor(host: ActorHost, client: ActorClient, store: Store, membership: HostMembership) {
     const { node } = host.environment
     const { health } = internalsOf(node).calls.core
     this.#host = host
@@ -80,7 +80,7 @@ export class Upkeep {
     watchUnhostedClasses(core, host.environment, this.#client)
   }
 
-  #followHosts(membership: Membership): void {
+  #followHosts(membership: HostMembership): void {
     const [host, client] = [this.#host, this.#client]
     const { clock, logger, node } = host.environment
     const rebalancer = new Rebalancer({

@@ -3,7 +3,7 @@ import { isRoleKey } from '../../store/engine/role-rules.ts'
 import { LEASE_PREFIX, NODE_PREFIX } from './driver.ts'
 
 /** A copy of some of the server's entries. */
-export class Copy {
+export class MirroredEntries {
   /** The entries that the store sees. */
   readonly table = new Map<string, Entry>()
   /** The entries under {@link NODE_PREFIX}. */
@@ -29,12 +29,12 @@ export class Copy {
 
 /** The next copy of a mirror, which is built from a scan and from the log. */
 export class Staging {
-  readonly copy = new Copy()
-  readonly #current: Copy
+  readonly copy = new MirroredEntries()
+  readonly #current: MirroredEntries
   /** The log's state of these keys overrides the scan's. */
   readonly #logged = new Set<string>()
 
-  constructor(current: Copy) {
+  constructor(current: MirroredEntries) {
     this.#current = current
   }
 
@@ -60,7 +60,7 @@ export class Staging {
  */
 export class Mirror {
   readonly prefix: string
-  copy = new Copy()
+  copy = new MirroredEntries()
   /** Defined while the copy is out of date. */
   staging: Staging | undefined = new Staging(this.copy)
   /** Whether the observer has yet to hear about some of the differences from the previous copy. */
@@ -79,7 +79,7 @@ export class Mirror {
   }
 
   /** Replaces the copy, and returns the previous one. */
-  install(copy: Copy): Copy {
+  install(copy: MirroredEntries): MirroredEntries {
     const previous = this.copy
     this.copy = copy
     this.staging = undefined

@@ -6,7 +6,7 @@ import { BackgroundRun } from '../../../src/actors/api/background-run.ts'
 import { HostWatcher } from '../../../src/actors/caller/sockets/host-watcher.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
 import { HostedConnection } from '../../../src/actors/connections/hosted-connection.ts'
-import { Departure } from '../../../src/actors/host/departure.ts'
+import { HostDeparture } from '../../../src/actors/host/departure.ts'
 import { ActorHost } from '../../../src/actors/host/host.ts'
 import { ActorRecord } from '../../../src/actors/records/record.ts'
 import { ReplyCache } from '../../../src/actors/records/reply-cache.ts'
@@ -111,8 +111,8 @@ function keepSignalsLive(): void {
 }
 
 function refuseDuringGrace(): void {
-  const { route } = Departure.prototype
-  vi.spyOn(Departure.prototype, 'route').mockImplementation(function (this: Departure, ...args) {
+  const { route } = HostDeparture.prototype
+  vi.spyOn(HostDeparture.prototype, 'route').mockImplementation(function (this: HostDeparture, ...args) {
     return this.phase === 'grace' ? 'refuse' : route.apply(this, args)
   })
 }
