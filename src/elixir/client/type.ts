@@ -32,7 +32,7 @@ export interface Type {
 }
 
 /**
- * @internal A term inside a collection. `step` extends a JavaScript path, and never contains data such as a key.
+ * A term inside a collection. `step` extends a JavaScript path, and never contains data such as a key.
  * The term of a missing key is undefined.
  */
 export type Part = readonly [step: string, term: Term, type: Type]
@@ -40,14 +40,14 @@ export type Part = readonly [step: string, term: Term, type: Type]
 /** The types of fields by their Elixir names, such as `inserted_at`. */
 export type Fields = Readonly<Record<string, Type>>
 
-/** @internal Converts a nested term. Without a type, or if the type does not match, the term's own form decides. */
+/** Converts a nested term. Without a type, or if the type does not match, the term's own form decides. */
 export interface Decode {
   (term: Term, type?: Type): unknown
   /** Called when a term may not fit its type. */
   readonly onSuspect?: (() => void) | undefined
 }
 
-/** @internal One conversion to Elixir, as the types of collections see it. */
+/** One conversion to Elixir, as the types of collections see it. */
 export interface Encoding {
   readonly decode: Decode
   /** Whether a client will check the structs against the running node before it sends them. */
