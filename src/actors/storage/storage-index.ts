@@ -27,7 +27,11 @@ export class StorageIndex {
 
     this.#built ??= this.#build()
     await this.#built
-    while (!core.engine.isCurrent) await yieldToEventLoop()
+    while (!core.engine.isCurrent) {
+      // A reload can stall until the server is back, and never ends if the store closes.
+      await core.engine.ready()
+      await yieldToEventLoop()
+    }
 
     const keys = this.#actors.get(prefixOf(range.start))?.page(range) ?? []
     const entries = await Promise.all(keys.map(async (key) => [key, await core.read(key)] as const))

@@ -9,7 +9,7 @@ it("lists exactly an actor's current keys, after few changes or many", async () 
     const entries = new Map<string, object>()
     let changed = (_change: { key: string }): void => {}
     const core = {
-      engine: {},
+      engine: { isCurrent: true },
       onChange: (listener: typeof changed) => (changed = listener),
       scan: () => entries,
       live: (key: string) => entries.get(key),
@@ -34,4 +34,11 @@ it("lists exactly an actor's current keys, after few changes or many", async () 
       expect(page.map(([key]) => key)).toEqual((reverse ? keys.reverse() : keys).slice(0, limit))
     }
   }
+})
+
+it('fails a read if the store closes while it is reloading its copy', async () => {
+  const closed = new Error('the store is closed')
+  const core = { engine: { isCurrent: false, ready: () => Promise.reject(closed) }, onChange() {}, scan: () => [] }
+  const range = { start: `${storagePrefix('a')}a`, end: `${storagePrefix('a')}z`, reverse: false, limit: 1 }
+  await expect(new StorageIndex(core as unknown as StoreCore).range(range)).rejects.toBe(closed)
 })
