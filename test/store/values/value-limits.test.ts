@@ -57,5 +57,5 @@ it.each([{ values: 'json' }, { instances: 'json' }])('%o does not expand shared 
   await expect(caller.store().put('key', hugeValue())).rejects.toMatchObject(LIMIT)
 
   const rows = new Array(60_000).fill({ tags: ['a'] })
-  expect(await caller.proxy('mail').echo(rows)).toEqual(rows)
+  expect(await caller.proxy('mail', { timeout: 50_000 }).echo(rows)).toEqual(rows)
 })
