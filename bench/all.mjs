@@ -41,6 +41,7 @@ const COMMANDS = {
   'durable-writes': 'node store/durable-writes.mjs',
   'quorum-cost': 'node store/quorum-cost.mjs',
   operations: 'node store/operations.mjs',
+  interfaces: 'node interfaces.mjs',
   copies: 'node store/copies.mjs',
   watches: 'node store/watches.mjs',
   rejoin: 'node store/rejoin.mjs',
