@@ -3,13 +3,14 @@
 //   server/app/PATH.html, .rsc, .meta, .segments/SEGMENT.segment.rsc   a page of the App Router
 //   server/app/PATH.body, .meta                                        a route handler's response
 //   server/pages/PATH.html, .json, .meta                               a page of the Pages Router
+//   prerender-manifest.json                                            lists the pages that were not found
 //
 // A route's cache key is `/route-cache/KIND/HASH/$PATH`, and its `.meta` file repeats that key.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
-import type { Durations, RouteRequest } from './cache.ts'
+import type { Build, Durations, RouteRequest } from './cache.ts'
 import type { IncrementalEntry } from './incremental-handler.ts'
 import { MemoryCache } from './memory-cache.ts'
 
@@ -22,13 +23,15 @@ interface Meta {
 }
 
 /** The build that this process serves. */
-export class BuildOutput {
+export class BuildOutput implements Build {
   /** The same in every copy of the build. `BUILD_ID` alone is not enough, because some applications make it constant. */
   readonly id: string
   /** When the build began, by the clock of the machine that built it. Copying the files can reset their times. */
   readonly builtAt: number
   /** The application's `cacheLife` profiles. */
   readonly profiles: Readonly<Record<string, Durations>>
+  readonly revalidationToken: string
+  readonly #notFound: ReadonlySet<string>
   readonly #serverDistDir: string
   readonly #routes = new MemoryCache<IncrementalEntry>()
 
@@ -42,10 +45,22 @@ export class BuildOutput {
     this.builtAt = Number.parseInt(env?.NEXT_TSUNAGI_BUILD, 10) || 0
     this.profiles = cacheLife
     this.#serverDistDir = serverDistDir
+
+    const { notFoundRoutes, preview } = JSON.parse(
+      readFileSync(join(serverDistDir, '../prerender-manifest.json'), 'utf8'),
+    )
+    this.revalidationToken = preview.previewModeId
+    this.#notFound = new Set(notFoundRoutes.map(toPagePath))
+  }
+
+  hasNotFound(key: string, { kind, isFallback }: RouteRequest): boolean {
+    return kind === 'PAGES' && !isFallback && this.#notFound.has(pagePathOf(key))
   }
 
   /** Returns a route as the build has prerendered it, if it has. */
   async read(key: string, route: RouteRequest): Promise<IncrementalEntry | undefined> {
+    if (this.hasNotFound(key, route)) return { value: null, lastModified: this.builtAt }
+
     const id = `${Boolean(route.isFallback)}:${key}`
     const known = this.#routes.get(id)
     if (known !== undefined) return known
@@ -58,7 +73,7 @@ export class BuildOutput {
 
   async #load(key: string, route: RouteRequest): Promise<IncrementalEntry | undefined> {
     const folder = join(this.#serverDistDir, route.kind === 'PAGES' ? 'pages' : 'app')
-    const path = join(folder, key.slice(key.indexOf('/$/') + 2))
+    const path = join(folder, pagePathOf(key))
     if (!path.startsWith(folder + sep)) return undefined
 
     const meta: Meta = JSON.parse(await readFile(`${path}.meta`, 'utf8'))
@@ -86,6 +101,16 @@ export class BuildOutput {
       segmentData: meta.segmentPaths && (await readSegments(path, meta.segmentPaths)),
     })
   }
+}
+
+function pagePathOf(key: string): string {
+  return key.slice(key.indexOf('/$/') + 2)
+}
+
+/** Next.js stores the root as `/index`, and moves the real `/index` out of its way. */
+function toPagePath(pathname: string): string {
+  if (pathname === '/') return '/index'
+  return /^\/index(\/|$)/.test(pathname) ? `/index${pathname}` : pathname
 }
 
 /** A segment without a file is not prefetched. */

@@ -22,6 +22,16 @@ export interface Rendered {
   /** The {@link localTime} when the render began. It may have missed any revalidation that this process saw later. */
   readonly startedAt: number
   readonly route?: RouteRequest | undefined
+  /** Whether `res.revalidate()` asked for this render, which then follows a revalidation of its {@link routeTag}. */
+  readonly isOnDemand?: boolean | undefined
+}
+
+/** What the incremental handler needs to know about the build. */
+export interface Build {
+  /** The secret with which `res.revalidate()` marks its request. */
+  readonly revalidationToken: string
+  /** Whether `getStaticProps` returned `notFound` for this page. */
+  hasNotFound(key: string, route: RouteRequest): boolean
 }
 
 /** The `expire` of a revalidation's profile, in seconds. Without durations, the entries expire at once. */
@@ -32,7 +42,7 @@ export interface Durations {
 /** The cache behind both handlers. A store that fails never makes a method reject. */
 export interface Cache {
   /** Names the build that this process serves. Next.js tells only the incremental handler where it is. */
-  useBuild(serverDistDir: string): void
+  useBuild(serverDistDir: string): Build | undefined
   /**
    * @param tags checked in addition to the entry's own
    * @param route falls back to what the build has prerendered
@@ -58,11 +68,14 @@ export function tagsOfRoute(value: { readonly headers?: Readonly<Record<string, 
   return typeof header === 'string' ? header.split(',') : []
 }
 
+/** The tag that stands for one route in every build. Next.js gives no tags to a page of the Pages Router. */
+export const routeTag = (key: string): string => `_N_T_${key}`
+
 const rendered = new MemoryCache<unknown>()
 
 /** A build must not join the cluster. Each of its workers keeps what it has loaded, for its other pages. */
 const buildCache: Cache = {
-  useBuild() {},
+  useBuild: () => undefined,
   async read<T>(key: string) {
     const data = rendered.get(key) as T | undefined
     return data === undefined ? 'miss' : { data, isStale: false }
@@ -74,7 +87,7 @@ const buildCache: Cache = {
 let hasWarned = false
 
 const closedCache: Cache = {
-  useBuild() {},
+  useBuild: () => undefined,
   async read() {
     // biome-ignore lint/suspicious/noConsole: there is no node, and so no logger.
     if (!hasWarned) console.warn(NOT_OPEN)

@@ -1,4 +1,12 @@
-import { currentCache, type Durations, localTime, type RouteRequest, tagsOfRoute } from './cache.ts'
+import {
+  type Build,
+  currentCache,
+  type Durations,
+  localTime,
+  type RouteRequest,
+  routeTag,
+  tagsOfRoute,
+} from './cache.ts'
 
 /** The shortest lifetime that Next.js allows a prerendered page. */
 const MIN_REVALIDATE_SECONDS = 1
@@ -18,14 +26,27 @@ interface GetContext extends RouteRequest {
 
 interface SetContext extends Partial<RouteRequest>, Pick<IncrementalEntry, 'cacheControl'> {}
 
+interface HandlerContext {
+  readonly serverDistDir: string
+  readonly _requestHeaders?: Readonly<Record<string, unknown>>
+}
+
+/** Makes Next.js render a page. After a plain miss, it would answer with the build's 404 instead. */
+const EXPIRED: IncrementalEntry = { value: null, lastModified: -1 }
+
 /** Next.js's `cacheHandler`, for pages, route handlers, `fetch` and `unstable_cache`. Each request has its own. */
 export default class IncrementalHandler {
   readonly #createdAt = localTime()
   /** When each key was read, which is just before Next.js renders it. */
   readonly #reads = new Map<string, number | 'unavailable'>()
+  readonly #build: Build | undefined
+  /** Whether this request comes from `res.revalidate()`. */
+  readonly #isOnDemand: boolean
 
-  constructor({ serverDistDir }: { readonly serverDistDir: string }) {
-    currentCache().useBuild(serverDistDir)
+  constructor({ serverDistDir, _requestHeaders: headers }: HandlerContext) {
+    const build = currentCache().useBuild(serverDistDir)
+    this.#build = build
+    this.#isOnDemand = build !== undefined && headers?.['x-prerender-revalidate'] === build.revalidationToken
   }
 
   async get(key: string, context: GetContext): Promise<IncrementalEntry | null> {
@@ -34,7 +55,7 @@ export default class IncrementalHandler {
     const found = await currentCache().read<IncrementalEntry>(key, [...tags, ...softTags], route)
     // If renders of one key overlap, the earliest read counts.
     if (typeof this.#reads.get(key) !== 'number') this.#reads.set(key, found === 'unavailable' ? found : localTime())
-    if (typeof found === 'string') return null
+    if (typeof found === 'string') return this.#build?.hasNotFound(key, context) ? EXPIRED : null
     if (!found.isStale) return found.data
 
     // A handler cannot say that an entry is stale, so we shorten its lifetime. Backdating it further would make it
@@ -54,14 +75,17 @@ export default class IncrementalHandler {
   async set(key: string, value: IncrementalEntry['value'], { cacheControl, ...context }: SetContext): Promise<void> {
     const startedAt = this.#reads.get(key) ?? this.#createdAt
     this.#reads.delete(key)
+    const kind = context.kind ?? value?.kind ?? 'PAGES'
+    // The tags of a `fetch` are those that each reader passes.
+    const route = kind === 'FETCH' ? undefined : { ...context, kind }
+    const isOnDemand = this.#isOnDemand && route !== undefined
+    // Other builds have their own copies of the route, which this entry does not replace.
+    if (isOnDemand) await currentCache().revalidate([routeTag(key)])
     // The cache may hold a valid entry, such as the build's page, that a brief outage must not replace.
     if (startedAt === 'unavailable') return
 
     const data: IncrementalEntry = { value, lastModified: localTime(), cacheControl }
-    const kind = context.kind ?? value?.kind ?? 'PAGES'
-    // The tags of a `fetch` are those that each reader passes.
-    const route = kind === 'FETCH' ? undefined : { ...context, kind }
-    await currentCache().write(key, { data, tags: tagsOfRoute(value), startedAt, route })
+    await currentCache().write(key, { data, tags: tagsOfRoute(value), startedAt, route, isOnDemand })
   }
 
   async revalidateTag(tags: string | readonly string[], durations?: Durations): Promise<void> {

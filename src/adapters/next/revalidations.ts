@@ -7,7 +7,7 @@
 //   expired:SLOT    entries with such a tag are gone
 //   stale:SLOT      they are served while they are replaced, until `expiresAt`
 //   build:ID        the build's first request wrote it. Its version stands in for the one that built pages lack
-//   replaced:HASH   this prerendered route was rendered again, so evicting that render must not revive the build's
+//   replaced:HASH   the builds that have rendered this prerendered route again. Evicting that render must not revive theirs
 //
 // Deleting a tag's key would revive its entries, and the number of tags is unlimited, so they share 65,536 slots.
 
@@ -25,6 +25,8 @@ const LATEST = 'latest'
 const RETRY_MS = 250
 /** A render that outlasts this many observed revalidations counts as older than all of them. */
 const MAX_OBSERVATIONS = 10_000
+/** A build that this many others have followed starts from its own pages again, as it does with Next.js's cache. */
+const MAX_BUILDS = 8
 
 export type Freshness = 'fresh' | 'stale' | 'expired'
 
@@ -106,13 +108,14 @@ export class Revalidations {
 
   /** Records that a prerendered route was rendered again. */
   async replaceBuiltRoute(key: string, options: WaitOptions): Promise<void> {
-    if (!this.#isReplaced(key)) await this.store.put(`replaced:${hash(key)}`, true, options)
+    if (this.#isReplaced(key)) return
+    const id = `${this.build?.id}`
+    const add = (builds: string[] = []) => (builds.includes(id) ? noChange : [...builds, id].slice(-MAX_BUILDS))
+    await this.store.update<string[]>(`replaced:${hash(key)}`, add, options)
   }
 
   #isReplaced(key: string): boolean {
-    const build = this.store.entry(`build:${this.build?.id}`)
-    const replaced = this.store.entry(`replaced:${hash(key)}`)
-    return build !== undefined && replaced !== undefined && replaced.version.compare(build.version) > 0
+    return this.store.peek<string[]>(`replaced:${hash(key)}`)?.includes(`${this.build?.id}`) ?? false
   }
 
   #check(tags: readonly string[], isLater: (revalidation: Revalidation, version: Version) => boolean): Freshness {

@@ -6,7 +6,17 @@ import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { TsunagiNode } from '../../index.ts'
 import type { Store } from '../../store/index.ts'
 import { BuildOutput } from './build-output.ts'
-import { type Cache, type Durations, type Hit, type Rendered, type RouteRequest, tagsOfRoute } from './cache.ts'
+import {
+  type Build,
+  type Cache,
+  type Durations,
+  type Hit,
+  localTime,
+  type Rendered,
+  type RouteRequest,
+  routeTag,
+  tagsOfRoute,
+} from './cache.ts'
 import { type Freshness, Revalidations } from './revalidations.ts'
 
 /** A request waits this long for a store, and then renders without the cache. Loading a route can block a peer for seconds. */
@@ -45,8 +55,9 @@ export class SharedCache implements Cache {
     await this.#wait('its stores were not ready', Promise.resolve(this.#outage)).catch((error) => this.#warn(error))
   }
 
-  useBuild(serverDistDir: string): void {
+  useBuild(serverDistDir: string): Build {
     this.#revalidations.build ??= new BuildOutput(serverDistDir)
+    return this.#revalidations.build
   }
 
   /** @throws TsunagiError `ERR_UNSUPPORTED` if Next.js has not loaded the handlers */
@@ -65,8 +76,15 @@ export class SharedCache implements Cache {
     return shell?.value?.html === '' ? { data: shell as T, isStale: false } : found
   }
 
-  async write(key: string, { data, tags, startedAt, route }: Rendered): Promise<void> {
-    const entry: StoredEntry = { data, tags, seen: this.#revalidations.seenAt(startedAt) }
+  async write(key: string, { data, tags, startedAt, route, isOnDemand }: Rendered): Promise<void> {
+    let seen = this.#revalidations.seenAt(startedAt)
+    if (isOnDemand) {
+      // The render's own revalidation must not expire it, but any other one since its start must.
+      await this.#attempt(() => this.#revalidations.catchUp(REQUEST))
+      if (this.#revalidations.checkEntry(tags, seen) === 'fresh') seen = this.#revalidations.seenAt(localTime())
+    }
+
+    const entry: StoredEntry = { data, tags, seen }
     const bytes = serialize(entry)
     await this.#attempt(async () => {
       if (route && (await this.#build.read(key, route))) await this.#revalidations.replaceBuiltRoute(key, REQUEST)
@@ -91,13 +109,15 @@ export class SharedCache implements Cache {
   async #read(key: string, tags: readonly string[], route?: RouteRequest): Promise<Hit<unknown> | 'miss'> {
     await Promise.all([this.#revalidations.catchUp(REQUEST), this.#entries.catchUp(REQUEST)])
     const bytes = await this.#entries.get<Buffer>(this.#storeKey(key), REQUEST)
+    const implied = route ? [routeTag(key)] : []
     if (bytes !== undefined) {
       const entry: StoredEntry = deserialize(bytes)
-      return toHit(entry.data, this.#revalidations.checkEntry([...entry.tags, ...tags], entry.seen))
+      return toHit(entry.data, this.#revalidations.checkEntry([...entry.tags, ...tags, ...implied], entry.seen))
     }
 
     const built = route && (await this.#build.read(key, route))
-    return built ? toHit(built, this.#revalidations.checkBuiltRoute(key, tagsOfRoute(built.value))) : 'miss'
+    if (!built) return 'miss'
+    return toHit(built, this.#revalidations.checkBuiltRoute(key, [...tagsOfRoute(built.value), ...implied]))
   }
 
   /** A page refers to its build's scripts and actions, so builds share no entries. */

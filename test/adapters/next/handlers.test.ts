@@ -26,6 +26,8 @@ vi.mock('../../../src/base/optional-package.ts', async (original) => ({
 const HOUR_MS = 3_600_000
 const MAX = { expire: 31_536_000 }
 const PAGE = { kind: 'APP_PAGE', isFallback: false }
+const OLD_PAGE = { kind: 'PAGES', isFallback: false }
+const TOKEN = 'secret'
 const keyOf = (path: string): string => `/route-cache/KIND/0a1b/$${path}`
 const headers = (tags: string) => ({ 'x-next-cache-tags': tags })
 const page = (html: string, tags = 'menu') => ({ kind: 'APP_PAGE', html, headers: headers(tags) })
@@ -49,6 +51,7 @@ function createBuild(builtAt = Date.now() - HOUR_MS): string {
   const files = {
     BUILD_ID: 'constant',
     'required-server-files.json': JSON.stringify({ config }),
+    'prerender-manifest.json': JSON.stringify({ notFoundRoutes: ['/draft', '/'], preview: { previewModeId: TOKEN } }),
     'server/app/about.html': 'built',
     'server/app/about.rsc': 'payload',
     'server/app/about.segments/_tree.segment.rsc': 'tree',
@@ -77,9 +80,9 @@ function result(value: string, more = {}) {
 async function openServer(node: TsunagiNode, serverDistDir: string) {
   await openCache(node)
   const cache = Reflect.get(globalThis, OPEN_CACHE)
-  const request = () => {
+  const request = (_requestHeaders = {}) => {
     Reflect.set(globalThis, OPEN_CACHE, cache)
-    return new IncrementalHandler({ serverDistDir })
+    return new IncrementalHandler({ serverDistDir, _requestHeaders })
   }
   return {
     node,
@@ -90,6 +93,18 @@ async function openServer(node: TsunagiNode, serverDistDir: string) {
       await handler.get(keyOf(path), PAGE)
       await handler.set(keyOf(path), value, { ...PAGE, cacheControl: { revalidate: false } })
     },
+    oldPage: (path: string) => request().get(keyOf(path), OLD_PAGE),
+    /** Renders a page of the Pages Router, as `res.revalidate()` does. */
+    async renderOnDemand(path: string, html: string, token = TOKEN) {
+      const handler = request({ 'x-prerender-revalidate': token })
+      await handler.get(keyOf(path), OLD_PAGE)
+      await handler.set(keyOf(path), { kind: 'PAGES', html }, OLD_PAGE)
+    },
+    evict: () =>
+      node
+        .stores()
+        .find(({ name }) => name === 'next-cache')!
+        .clear(),
     /** Returns the cached result, if there is one. */
     async call(key = 'key', softTags: string[] = []) {
       request()
@@ -313,10 +328,52 @@ describe("the build's routes", () => {
     const { a, b } = await openPair()
     await a.render('/about', page('new', 'about'))
     expect(await b.html('/about')).toBe('new')
-    await a.node
-      .stores()
-      .find(({ name }) => name === 'next-cache')!
-      .clear()
+    await a.evict()
+    expect(await b.html('/about')).toBeUndefined()
+  })
+
+  it('are kept when another build renders them again', async () => {
+    const { a, cluster } = await openPair()
+    const next = await openServer(await cluster.join('next'), createBuild())
+    await next.html('/about')
+    await a.render('/about', page('refreshed', 'about'))
+    expect(await next.html('/about')).toBe('built')
+
+    await next.render('/about', page('refreshed', 'about'))
+    await a.evict()
+    expect([await a.html('/about'), await next.html('/about')]).toEqual([undefined, undefined])
+  })
+
+  it.each(['/draft', '/index'])('include the 404 of %s, until that page is published', async (path) => {
+    const { a, b } = await openPair()
+    expect(await a.oldPage(path)).toEqual({ value: null, lastModified: expect.toSatisfy((time) => time > 0) })
+
+    await a.renderOnDemand(path, 'published')
+    expect(await b.oldPage(path)).toMatchObject({ value: { html: 'published' } })
+    await a.evict()
+    expect(await b.oldPage(path), 'Next.js would turn null into the 404').toEqual({ value: null, lastModified: -1 })
+  })
+})
+
+describe('res.revalidate()', () => {
+  it.each(['/old', '/never-built'])("expires another build's copy of %s every time", async (path) => {
+    const { a, cluster } = await openPair()
+    const next = await openServer(await cluster.join('next'), createBuild())
+    for (const price of ['40', '45']) {
+      await a.renderOnDemand(path, price)
+      expect([(await a.oldPage(path))?.value?.html, await next.oldPage(path)]).toEqual([price, null])
+      await next.renderOnDemand(path, price, 'no token')
+      expect([(await a.oldPage(path))?.value?.html, (await next.oldPage(path))?.value?.html]).toEqual([price, price])
+    }
+  })
+
+  it('does not hide a revalidation that happens during its render', async () => {
+    const { a, b } = await openPair()
+    const handler = a.request({ 'x-prerender-revalidate': TOKEN })
+    await handler.get(keyOf('/about'), PAGE)
+    await b.request().revalidateTag('about')
+    a.request()
+    await handler.set(keyOf('/about'), page('outdated', 'about'), PAGE)
     expect(await b.html('/about')).toBeUndefined()
   })
 })
