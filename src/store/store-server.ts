@@ -388,6 +388,7 @@ function putOptions(given: Term): PutOptions {
   return {
     ...rest,
     ...(rest.ttl === atom('keep') ? { ttl: 'keep' } : {}),
+    ...(rest.ttl === atom('infinity') ? { ttl: Number.POSITIVE_INFINITY } : {}),
     ...(durability === undefined ? {} : { durability: (atomName(durability) ?? durability) as Durability }),
     ...('expected' in options && { expected: parseExpected(expected) }),
   } as PutOptions

@@ -84,6 +84,9 @@ describeOtp(
 
       expect(await call('{:expire, "k", :infinity}')).toBe('{:ok, true}')
       expect(store.entry('k')?.expiresAt).toBeUndefined()
+
+      await call('{:put, "k", 3, ttl: :infinity}')
+      expect(store.peek('k')).toBe(3)
     })
 
     it('reports why it rejects a request', async () => {

@@ -107,7 +107,8 @@ defmodule Tsunagi.Store do
 
   ## Options
 
-    * `:ttl` - milliseconds until the value is stale, or `:keep` to keep the key's expiry. Defaults to the store's `ttl`.
+    * `:ttl` - milliseconds until the value is stale, `:infinity`, or `:keep` to keep the key's expiry. Defaults to the
+      store's `ttl`.
     * `:stale` - how many more milliseconds a stale value is kept. Defaults to the store's `stale`.
     * `:expected` - writes only if the key has this version or, with `:absent`, has no value. Otherwise the write fails
       with `:ERR_VERSION`.
@@ -119,7 +120,8 @@ defmodule Tsunagi.Store do
       {:ok, stock, version} = Tsunagi.Store.entry(store, "stock")
       Tsunagi.Store.put(store, "stock", stock - 1, expected: version)
   """
-  @spec put(store, key, term, [write_option | {:ttl, :keep} | {:expected, version | :absent}]) :: {:ok, version} | error
+  @spec put(store, key, term, [write_option | {:ttl, :keep | :infinity} | {:expected, version | :absent}]) ::
+          {:ok, version} | error
   def put(store, key, value, options \\ []), do: write(store, {:put, key, value}, options)
 
   @doc """
