@@ -203,6 +203,25 @@ describe('backing', () => {
     expect(world.founders).toEqual(['a'])
   })
 
+  test('a candidate does not count the backing of a peer that has restarted since', () => {
+    const world = new World(['a', 'b', 'c'], { quorum: 2 })
+    const [a, b, c] = world.nodes
+    world.open(a)
+    world.deliver(a, b)
+    world.deliver(b, a)
+
+    const restarted = world.replace(b)
+    restarted.objectsTo.add('a')
+    world.deliver(a, c)
+    world.deliver(c, a)
+    world.settle()
+    expect(world.founders).toEqual([])
+
+    restarted.objectsTo.clear()
+    world.settle()
+    expect(world.founders).toEqual(['a'])
+  })
+
   test('a cache is founded again after its founder has disconnected', () => {
     const world = new World(['a', 'b', 'c'], { isCache: true, quorum: 2 })
     const [a, b, c] = world.nodes
