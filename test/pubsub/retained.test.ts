@@ -81,6 +81,14 @@ describe('the limits on retained values', () => {
     expect([replay(0), replay(1), received]).toEqual([[0], ['replaced'], ['accepted']])
   })
 
+  it('count a cleared topic as a new one when it gets a value again', async () => {
+    const { keep, replay } = await open()
+    keep(1000, undefined)
+    for (let i = 0; i < 1000; i++) keep(i, i)
+    expect(() => keep(1000, 'refused')).toThrow(LIMIT)
+    expect(replay(1000)).toEqual([])
+  })
+
   it('refuse a value beyond 16 MiB', async () => {
     const { keep } = await open()
     const large = new Uint8Array(9 * 2 ** 20)
