@@ -205,6 +205,23 @@ it('a page that a poll has overtaken is not applied unless it shows that the ser
   expect([feed.cursor, feed.read('a:new') !== undefined]).toEqual([cursor + 1, true])
 })
 
+it('a reloaded copy has the new value of a key whose version a restored server has reused', async () => {
+  const server = new Server(new Random(1))
+  const row = { key: 'a:1', version: ++server.version, staleAt: undefined, expiresAt: undefined, owner: undefined }
+  server.isBusy = false
+  server.rows.set(row.key, { ...row, value: VALUE })
+  const { feed } = openFeed(server, 'all')
+  await feed.catchUp()
+  expect(feed.read(row.key)?.value).toBe('value')
+
+  server.rows.set(row.key, { ...row, value: Buffer.from(encode('after the restore')) })
+  feed.invalidate('forgotten')
+  feed.load()
+  await feed.catchUp()
+
+  expect(feed.read(row.key)?.value).toBe('after the restore')
+})
+
 it('a node that keeps no values follows a prefix only while a mirror or a watch of it is open', async () => {
   for (const random of randomRuns(8)) {
     const server = new Server(random)
