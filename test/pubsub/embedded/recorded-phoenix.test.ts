@@ -39,7 +39,7 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
     pubsub = node.pubsub('App.PubSub')
     phoenix = await RecordedPhoenix.connect(node, recording)
     await phoenix.meet()
-    await pubsub.ready()
+    await Promise.all([pubsub.ready(), phoenix.answerPing()])
   })
 
   afterEach(async () => {

@@ -1,9 +1,19 @@
 import * as op from '../../../src/erlang/link/control.ts'
 import { encode } from '../../../src/erlang/term/encode.ts'
-import { type Atom, atom, decode, isTuple, Pid, type Term, type Tuple, tuple } from '../../../src/erlang/term/index.ts'
+import {
+  type Atom,
+  atom,
+  decode,
+  type ImproperList,
+  isTuple,
+  Pid,
+  type Term,
+  type Tuple,
+  tuple,
+} from '../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../src/node/local-node.ts'
 import { frame, RawPeer } from '../../support/raw-peer.ts'
-import { PASS_THROUGH, PLAIN, plainSignals, type RawSignal } from '../../support/raw-signals.ts'
+import { PASS_THROUGH, PLAIN, plainSignals, type RawSignal, sendPlain } from '../../support/raw-signals.ts'
 import { bytesOf, type Recording } from '../recordings.ts'
 
 const SCOPE = atom('Elixir.Phoenix.PubSub')
@@ -33,6 +43,14 @@ export class RecordedPhoenix implements AsyncDisposable {
     const { payload } = await this.hears(({ control, payload }) => control[3] === SCOPE && isTuple(payload))
     const scope = (payload as Tuple)[1] as Pid
     for (const name of ['pg-sync', 'pg-discover']) this.#write(tuple(op.SEND, atom(''), scope), name)
+  }
+
+  /** `ready()` sends the scope a system message, whose reply cannot be recorded because it repeats a reference. */
+  async answerPing(): Promise<void> {
+    const { payload } = await this.hears(({ payload }) => isTuple(payload) && payload[0] === atom('system'))
+    const [, tag] = (payload as Tuple)[1] as [Pid, ImproperList]
+    const reply = tuple(tag, tuple(atom('ok'), atom('no_statistics')))
+    sendPlain(this.#peer, tuple(op.ALIAS_SEND, scopeOf(this.#recording), tag.tail), reply)
   }
 
   /** Replays a recorded message unchanged. */
