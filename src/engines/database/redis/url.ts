@@ -9,7 +9,9 @@ const CLIENT_PARAMETERS =
   /^(host|port|path|db|username|password|name|keyPrefix|connectionName|sentinel(Username|Password))$/
 /** The parameters with which redis-py names PEM files, and their TLS options. */
 const TLS_FILES = new Map(Object.entries({ ssl_ca_certs: 'ca', ssl_certfile: 'cert', ssl_keyfile: 'key' }))
-const IS_OFF = /^(false|0|no|none|cert_none)$/i
+const IS_OFF = /^(false|0|no|none|cert_none|disable)$/i
+/** The parameters with which any client configures TLS. */
+const TLS_PARAMETER = /ssl|tls|cert|verify|unauthorized/i
 
 /** The parameters with which other clients select a part of a server. */
 const FOREIGN_LOCATION = /^(prefix|key_?prefix|namespace|schema)$/i
@@ -34,6 +36,9 @@ export function checkUrl(text: string, client: RedisClientOptions, hasPrefix: bo
   }
   for (const [name, value] of searchParams) {
     if (CLIENT_PARAMETERS.test(name) || value === '') continue
+    if (TLS_PARAMETER.test(name) && !IS_OFF.test(value) && !isEncrypted(text, client)) {
+      throw invalid(`?${name}= does not turn on TLS. Use rediss://, or remove it to connect without encryption`)
+    }
     if (FOREIGN_LOCATION.test(name) && !hasPrefix) throw invalid(`?${name}= does not apply to stores. ${prefixAdvice}`)
     if (FOREIGN_DATABASE.test(name))
       throw invalid(`?${name}= is not supported. Remove it to keep using existing stores`)
@@ -52,6 +57,12 @@ export function checkUrl(text: string, client: RedisClientOptions, hasPrefix: bo
   for (const [name, values] of Object.entries(choices)) {
     if (new Set<unknown>(values).size > 1) throw invalid(`two different ${name} are given: remove one of them`)
   }
+}
+
+function isEncrypted(text: string, client: RedisClientOptions): boolean {
+  const { protocol, searchParams } = new URL(text)
+  const switches = [...searchParams.getAll('ssl'), ...searchParams.getAll('tls')]
+  return protocol === 'rediss:' || Boolean(client.tls) || switches.some((value) => value !== '' && !IS_OFF.test(value))
 }
 
 function databaseIn(pathname: string): string {
@@ -80,25 +91,20 @@ export async function readUrl(
   client: RedisClientOptions,
   warn: (text: string) => void,
 ): Promise<RedisClientOptions> {
-  const { protocol, hostname, port, pathname, username, password, searchParams } = new URL(text)
+  const { hostname, port, pathname, username, password, searchParams } = new URL(text)
   const options: Record<string, unknown> = { ...client, keyPrefix: '' }
   const tls: Record<string, unknown> = typeof client.tls === 'string' ? { profile: client.tls } : { ...client.tls }
-  let usesTls = protocol === 'rediss:' || Boolean(client.tls)
+  const usesTls = isEncrypted(text, client)
 
-  for (const [name, value] of searchParams) {
-    if (name === 'ssl' || name === 'tls') usesTls ||= value !== '' && !IS_OFF.test(value)
-    if (name === 'tls' && value.startsWith('RedisCloud')) tls.profile = value
-  }
   for (const [name, value] of searchParams) {
     const fileOption = TLS_FILES.get(name)
     if (CLIENT_PARAMETERS.test(name)) options[name] = value
     else if (name === 'family') options.family = Number(value.replace(/^IPv/, ''))
     else if (usesTls && name === 'ssl_cert_reqs') tls.rejectUnauthorized ??= !IS_OFF.test(value)
     else if (usesTls && fileOption !== undefined) tls[fileOption] ??= await readPem(name, value)
-    else if (/ssl|tls|cert|verify|unauthorized/i.test(name) && name !== 'ssl' && name !== 'tls') {
-      warn(
-        `?${name}= in the URL is ignored: use ${usesTls ? 'the `client.tls` option of redis()' : 'rediss:// for TLS'}`,
-      )
+    else if (name === 'tls' && value.startsWith('RedisCloud')) tls.profile = value
+    else if (usesTls && TLS_PARAMETER.test(name) && name !== 'ssl' && name !== 'tls') {
+      warn(`?${name}= in the URL is ignored: use the \`client.tls\` option of redis()`)
     }
   }
 

@@ -171,11 +171,11 @@ describeServer(REDIS, 'the driver', (shared) => {
     }
   })
 
-  it("ignores other clients' settings in a URL, and warns about an unused security setting", async () => {
-    const query = 'connectTimeout=5000&pool_size=3&family=0&keyPrefix=app:&ssl_cert_reqs=required'
+  it("ignores other clients' settings in a URL", async () => {
+    const query = 'connectTimeout=5000&pool_size=3&family=0&keyPrefix=app:'
     await using nodes = await readyStores([redis(`${server().url}/3?${query}`)], { name: 'url' })
     expect(await server().command('-n', '3', 'exists', 'app:tsunagi:{url}')).toBe('1')
-    expect(nodes.warnings).toEqual([expect.stringContaining('rediss://')])
+    expect(nodes.warnings).toEqual([])
   })
 
   it('verifies the certificate as the URL or the options say, and survives failed handshakes', async () => {
