@@ -6,7 +6,7 @@ import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, type StreamingOptions, withCliNode } from './cli-node.ts'
 import { listPeers } from './nodes.ts'
 import { report } from './output.ts'
-import { parseValue, valueField, valueLine, warnAboutCharlist } from './values.ts'
+import { parseValue, rejectCharlist, valueField, valueLine } from './values.ts'
 import { onInterrupt, TIMEOUT_REASON } from './wait.ts'
 
 interface PubOptions extends CliNodeOptions {
@@ -31,7 +31,7 @@ export async function pub(
     if (isOnly || pubsub.nodes().length === 0) await waitForNode(pubsub, node, options.timeout)
 
     const nodes = isOnly ? [node] : pubsub.nodes().sort()
-    await warnAboutCharlist(cliNode, nodes, term, options)
+    await rejectCharlist(cliNode, nodes, term, options)
     // `withCliNode` flushes the connections before it closes them.
     if (isOnly) pubsub.directBroadcast(node, topic, message)
     else pubsub.broadcast(topic, message)

@@ -7,7 +7,7 @@ import { atom, isTuple, tuple } from '../erlang/term/index.ts'
 import { type CliNodeOptions, inProcess, withCliNode } from './cli-node.ts'
 import { nextStep } from './failure.ts'
 import { paintFor, report } from './output.ts'
-import { parseArguments, parseValue, valueField, valueText, warnAboutCharlist } from './values.ts'
+import { parseArguments, parseValue, rejectCharlist, valueField, valueText } from './values.ts'
 
 /** Implements `tsunagi ping`. */
 export async function ping(target: string, options: CliNodeOptions): Promise<void> {
@@ -40,7 +40,7 @@ function reportPang(options: CliNodeOptions, node: string, code: string | undefi
 export async function call(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
   const request = parseValue(term, options)
   await withCliNode(target, options, async (cliNode, node) => {
-    await warnAboutCharlist(cliNode, [node], term, options)
+    await rejectCharlist(cliNode, [node], term, options)
     const reply = await cliNode.call({ name, node }, request, { timeout: options.timeout })
     report(options, { node, name, reply: valueField(reply, options) }, valueText(reply, options))
   })
@@ -51,7 +51,7 @@ export async function rpc(target: string, name: string, list: string, options: C
   const { module, fn } = parseFunction(name)
   const args = parseArguments(list, options)
   await withCliNode(target, options, async (cliNode, node) => {
-    await warnAboutCharlist(cliNode, [node], list, options)
+    await rejectCharlist(cliNode, [node], list, options)
     const result = await cliNode.rpc(node, module, fn, args, { timeout: options.timeout })
     report(options, { node, module, function: fn, result: valueField(result, options) }, valueText(result, options))
   })
@@ -69,7 +69,7 @@ function parseFunction(name: string): { readonly module: string; readonly fn: st
 export async function send(target: string, name: string, term: string, options: CliNodeOptions): Promise<void> {
   const message = parseValue(term, options)
   await withCliNode(target, options, async (cliNode, node) => {
-    await warnAboutCharlist(cliNode, [node], term, options)
+    await rejectCharlist(cliNode, [node], term, options)
     await inProcess(cliNode, async (self) => {
       await checkRegistered(self, name, node, options.timeout)
       // `withCliNode` flushes the connection before it closes it.

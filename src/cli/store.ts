@@ -8,7 +8,7 @@ import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptio
 import { fetchInventory } from './inventory.ts'
 import { columns, count, type OutputOptions, report } from './output.ts'
 import { UsageError } from './usage-error.ts'
-import { parseArguments, parseValue, valueField, valueLine, valueText, warnAboutCharlist } from './values.ts'
+import { parseArguments, parseValue, rejectCharlist, valueField, valueLine, valueText } from './values.ts'
 import { interruptible } from './wait.ts'
 
 interface KeySpace {
@@ -68,7 +68,7 @@ export async function put(target: string, key: string, term: string, options: Pu
   ]
   const request = tuple(atom('put'), key, parseValue(term, options), pairs)
   await withStore(target, options, async (ask, node, cliNode) => {
-    await warnAboutCharlist(cliNode, [node], term, options)
+    await rejectCharlist(cliNode, [node], term, options)
     const version = unwrapReply(await ask(request))
     report(options, { node, key, version }, String(version))
   })
@@ -96,7 +96,7 @@ export function keys(target: string, prefix: string, options: StoreOptions): Pro
 export async function call(target: string, name: string, list: string, options: StoreOptions): Promise<void> {
   const args = parseArguments(list, options)
   await withStore(target, options, async (ask, node, cliNode) => {
-    await warnAboutCharlist(cliNode, [node], list, options)
+    await rejectCharlist(cliNode, [node], list, options)
     const result = unwrapReply(await ask(tuple(atom('call'), name, args)))
     report(options, { node, function: name, result: valueField(result, options) }, valueText(result, options))
   })

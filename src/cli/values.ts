@@ -11,7 +11,7 @@ import { isBytes, isPlainObject, isTermObject } from '../erlang/term/type-guards
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { type CliNodeOptions, pretty } from './cli-node.ts'
-import { escapeControls, type OutputOptions, warn } from './output.ts'
+import { escapeControls, type OutputOptions } from './output.ts'
 import { UsageError } from './usage-error.ts'
 
 /** @throws ParseError; UsageError */
@@ -38,8 +38,8 @@ export function parseArguments(text: string, options: OutputOptions): readonly T
   throw new OptionError('args', text, `a list of arguments, such as '[1, 2]'`)
 }
 
-/** In Erlang syntax, `"tea"` is `[116, 101, 97]`. Warns if such a list is about to reach JavaScript code. */
-export async function warnAboutCharlist(
+/** In Erlang syntax, `"tea"` is `[116, 101, 97]`. @throws UsageError if such a list would reach JavaScript code */
+export async function rejectCharlist(
   cliNode: LocalNode,
   nodes: readonly string[],
   text: string,
@@ -50,10 +50,10 @@ export async function warnAboutCharlist(
   await Promise.all(nodes.map((node) => cliNode.ping(node, { timeout: options.timeout })))
   if (!nodes.some((node) => internalsOf(cliNode).isOurs(atom(node)))) return
 
-  const warning =
-    'in Erlang syntax, "text" is a charlist, so Node.js receives a list of numbers. ' +
-    'To send a string, add --values json or write <<"text">>.'
-  warn(options, warning)
+  throw new UsageError(
+    'in Erlang syntax, "text" is a charlist, so Node.js would receive a list of numbers',
+    'To send a string, add --values json or write <<"text">>.',
+  )
 }
 
 function hasCharlist(text: string): boolean {

@@ -14,8 +14,7 @@ const rows: readonly (readonly [command: string, output: RegExp])[] = [
   ['call NODE echo {a,1} ALL', /^\{a,1\}$/],
   ['rpc NODE math:add [1,2] ALL', /^3$/],
   ['send NODE echo hello ALL', /^sent to echo/],
-  // The charlist also causes a warning on stderr.
-  ['pub NODE App news "hi" --only ALL', /^broadcast to a@127\.0\.0\.1$/m],
+  ['pub NODE App news <<"hi">> --only ALL', /^broadcast to a@127\.0\.0\.1$/m],
   ['store put NODE new {b,2} --store app --ttl 60000 --expected absent ALL', /^\d+\.\d+@/],
   ['store get NODE key --store app ALL', /^1$/],
   ['store keys NODE k --store app ALL', /^key$/],

@@ -81,9 +81,9 @@ describe('values', () => {
     expect((await echo(args, '--values', 'json')).code).toBe(2)
   })
 
-  it('sends a charlist as before, but warns', async () => {
-    const { error, text } = await run('rpc', `${web.name}:${web.listening?.port}`, 'shop:echo', '["tea"]')
-    expect(text).toMatch(/^\[116, ?101, ?97\]\n/)
+  it('rejects a charlist', async () => {
+    const { code, error, text } = await run('rpc', `${web.name}:${web.listening?.port}`, 'shop:echo', '["tea"]')
+    expect([code, text.includes('116')]).toEqual([2, false])
     expect(error).toContain('--values json')
     expect((await echo(`[{<<"tea">>, '"', [116]}]`)).error).toBe('')
   })
