@@ -1,10 +1,11 @@
 // Carries thrown values from a callee to its caller. An error travels as a map:
 //
-//   #{classes, name, message, code, cause, errors, fields, stack, types, encoded, isBare, packed}
+//   #{classes, name, message, code, cause, errors, fields, stack, types, encoded, isBare, packed, unsent}
 //
 // `classes` names the error's class and its superclasses, and `types` their registrations. `encoded` is the error as its
 // registered codec sends it. `fields` is a list of maps, and `isBare` says that the error has fields but none was sent.
-// A reply stored by 0.4.0 lacks `errors` and the last four. A thrown value that is not an object travels as `#{value}`.
+// `unsent` lists the registered fields that could not be sent, as `#{field, reason}`.
+// A reply stored by 0.4.0 lacks `errors` and the last five. A thrown value that is not an object travels as `#{value}`.
 //
 // A description can be stored, or reach any node. So a field with a key that cannot be an atom is a binary that holds its
 // map, and `packed` is such a binary in place of `encoded` or `value`.
@@ -21,6 +22,7 @@ import {
   fieldNames,
   hasPrivateMembers,
   isMinifiedName,
+  RESERVED_FIELDS,
   STANDARD_ERRORS,
 } from '../../erlang/term/error-values.ts'
 import type { Term } from '../../erlang/term/index.ts'
@@ -46,6 +48,7 @@ const MAX_DETAIL_BYTES = 64 * 1024
 const MAX_TEXT_LENGTH = 16 * 1024
 const MAX_CAUSES = 8
 const MAX_SCHEMA_ISSUES = 100
+const MAX_UNSENT = 100
 /** The total number of `errors` in an `AggregateError` and those within it. */
 const MAX_AGGREGATED = 100
 
@@ -131,7 +134,8 @@ class ErrorDescriber {
     const types = this.#types?.errorTypes(error).map((type) => type.name) ?? []
     const encoded = this.#admit(() => this.#types?.encodeWithCodec(value), `the class of a thrown ${name}`)
     if (types.length === 0 && this.#types?.knowsError(value) === false) this.#types.checkSentClass(value)
-    const fields = this.#fields(error, types[0])
+    const unsent: Fields[] = []
+    const fields = this.#fields(error, types[0], unsent)
     const errors = depth === MAX_CAUSES ? undefined : aggregatedErrors(error)?.slice(0, this.#aggregatedLeft)
     this.#aggregatedLeft -= errors?.length ?? 0
 
@@ -149,6 +153,7 @@ class ErrorDescriber {
       encoded: isBytes(encoded) ? undefined : encoded,
       ...(isBytes(encoded) && { packed: encoded }),
       isBare: fields.length === 0 && fieldNames(error, true).length > 0,
+      ...(unsent.length > 0 && { unsent }),
     }
   }
 
@@ -159,13 +164,14 @@ class ErrorDescriber {
     return typeof toJSON === 'function' && this.#types.errorTypes(value).length === 0 ? toJSON.call(value, '') : value
   }
 
-  #fields(error: Fields, type: string | undefined): unknown[] {
+  #fields(error: Fields, type: string | undefined, unsent: Fields[]): unknown[] {
     const optedIn = fieldNames(error, this.#details.fields)
     const fields: unknown[] = (this.#types?.errorFields(error, optedIn) ?? optedIn).flatMap(
       (name) =>
         this.#admit(
           () => ({ [name]: withPlainInstances(error[name], this.#types) }),
           type && `the field ${name} of types.${type}`,
+          (reason) => unsent.length < MAX_UNSENT && unsent.push({ field: truncate(name), reason: truncate(reason) }),
         ) ?? [],
     )
     if (error instanceof SchemaError)
@@ -177,8 +183,9 @@ class ErrorDescriber {
    * Returns undefined if the value cannot be sent or does not fit.
    *
    * @param promised names the value if a registration has promised to keep it
+   * @param onBroken called with the reason if such a value is left out
    */
-  #admit(read: () => unknown, promised?: string): unknown {
+  #admit(read: () => unknown, promised?: string, onBroken?: (reason: string) => unknown): unknown {
     try {
       const value = read()
       if (value === undefined) return undefined
@@ -188,7 +195,10 @@ class ErrorDescriber {
       this.#bytesLeft -= encoded.bytes.length
       return encoded instanceof AnyKeysTerm ? encoded.bytes : encoded
     } catch (error) {
-      if (promised !== undefined) this.#types?.warnOnce(`${promised} was not sent: ${errorMessage(error)}`, promised)
+      if (promised === undefined) return undefined
+      const reason = `${promised} was not sent: ${errorMessage(error)}`
+      this.#types?.warnOnce(reason, promised)
+      onBroken?.(reason)
       return undefined
     }
   }
@@ -239,6 +249,8 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], t
       errors: toList(parts.errors).map(nested),
       fields: Object.fromEntries(toList(parts.fields).map(unpack).filter(isPlainObject).flatMap(Object.entries)),
     })
+    for (const { field, reason } of toList(parts.unsent).filter(isPlainObject))
+      guardField(error, `${field}`, `${reason}`)
     if (typeof parts.stack === 'string') error.stack = parts.stack
     restoredErrors.set(error, typeof parts.stack === 'string')
     return error
@@ -248,6 +260,20 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], t
   const error = restore(description, 0)
   const isNested = error instanceof TsunagiError && error.name === 'RpcError' && error.code !== 'ERR_RPC_EXCEPTION'
   return isNested ? nestedFailure(error) : error
+}
+
+/** Makes a missing field throw rather than read as `undefined`. It is not enumerable, so the error can still be logged. */
+function guardField(error: Error, field: string, reason: string): void {
+  if (field in error || RESERVED_FIELDS.has(field)) return
+  Object.defineProperty(error, field, {
+    configurable: true,
+    get() {
+      throw new TsunagiError('ERR_ENCODE', reason, { cause: error })
+    },
+    set(value: unknown) {
+      Object.defineProperty(error, field, { value, enumerable: true, writable: true, configurable: true })
+    },
+  })
 }
 
 /** Returns undefined if a peer's bytes are not a term. */

@@ -17,7 +17,7 @@ export const STANDARD_ERRORS: readonly ErrorClass[] = [
 ]
 
 /** Properties that are sent separately, or that would change how the restored error behaves. */
-const RESERVED_FIELDS = new Set(['name', 'message', 'code', 'cause', 'stack', '__proto__', 'constructor'])
+export const RESERVED_FIELDS = new Set(['name', 'message', 'code', 'cause', 'stack', '__proto__', 'constructor'])
 
 /** The parts of an error. They come from a peer, so invalid ones are ignored. */
 export type ErrorParts = Readonly<Partial<Record<'name' | 'message' | 'code' | 'cause' | 'errors' | 'fields', unknown>>>

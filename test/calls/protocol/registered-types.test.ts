@@ -159,6 +159,23 @@ describe('a registered error', () => {
     expect(warnings).toEqual([expect.stringContaining('the type NotFound is not registered on node2')])
   })
 
+  it('throws when a field that could not be sent is read', async () => {
+    class ImportError extends Error {
+      readonly file = 'users.csv'
+      readonly rows = 'x'.repeat(70_000)
+    }
+    const { provider, caller } = await pair({ types: { ImportError } }, { ImportError })
+    provider.expose({ shop: { fail: () => Promise.reject(new ImportError()) } })
+    const error = await caller
+      .proxy('shop')
+      .fail?.()
+      .catch((it) => it)
+
+    expect(error).toBeInstanceOf(ImportError)
+    expect({ ...error }).toEqual({ file: 'users.csv' })
+    expect(() => error.rows).toThrow(/the field rows of types.ImportError was not sent.*65536 bytes/)
+  })
+
   it('keeps its fields by default, and causes one warning for each way in which it loses some', async () => {
     class Sealed extends Error {
       readonly #status = 1
