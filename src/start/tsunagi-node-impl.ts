@@ -95,10 +95,9 @@ export class TsunagiNodeImpl extends LocalNodeImpl implements TsunagiNode {
       internalsOf(node).processes.tracer = tracer
       const hasDiscovery = Boolean(cluster ?? options.connectTo ?? options.syncNodes) || hasTopologies
       if (process.env.TSUNAGI_PEERS && !hasDiscovery && !facts.isVisitor && node.listening !== undefined) {
-        internalsOf(node).logger.warn(
-          {},
-          "TSUNAGI_PEERS has no effect without the `cluster` option: set it to the cluster's name",
-        )
+        // The node would look for no peers, and then found stores and grant locks on its own.
+        const advice = "TSUNAGI_PEERS needs the `cluster` option: set that to the cluster's name, or unset the variable"
+        throw new OptionError('cluster', undefined, '', advice)
       }
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
       // With a fixed name, a reload fails instead, because the name is taken.

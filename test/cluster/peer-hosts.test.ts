@@ -1,9 +1,16 @@
 import { inspect } from 'node:util'
 import { afterEach, expect, it, vi } from 'vitest'
 import { resolveCluster } from '../../src/cluster/named-cluster.ts'
+import { startNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
 
 afterEach(() => void vi.unstubAllEnvs())
+
+it('TSUNAGI_PEERS fails the startup of a node that has no way to discover peers', async () => {
+  vi.stubEnv('TSUNAGI_PEERS', '127.0.0.1')
+  const options = { name: 'a@127.0.0.1', cookie: 'secret', epmd: false, listen: { host: '127.0.0.1' } } as const
+  await expect(startNode(options)).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'cluster' })
+})
 
 it.each([
   ['::1,127.0.0.1:4369', 'entry 2 has a port'],
