@@ -110,7 +110,7 @@ class Trial {
 
   /** Writes succeed wherever they would after a crash of the victim, and the victim says what is wrong. */
   async #checkDuringFault({ fault, isPermanent }: Injection): Promise<void> {
-    const { activity, role, size } = this.#setup
+    const { activity, hasMembers, role, size } = this.#setup
     await this.#writeEverywhere()
     if (fault === 'hang') await this.#stage.pass(DETECTION_MS)
     const results = await this.#writeEverywhere()
@@ -119,10 +119,10 @@ class Trial {
     const victim = this.#stores.get(this.#victim)
     // A member that has lost its directory needs both other members to recover.
     const isRecovering = [...this.#stores.values()].some((it) => it !== victim && it.status.role === 'recovering')
-    // Until the second node's promotion is committed, the first is the only voter, and either outcome is right.
-    const mayBeSole = size === 2 && activity === 'joining' && role === 'loader'
-    if (size >= 2 && !isRecovering && !mayBeSole) expect(results).not.toContain(false)
-    else if (isPermanent && !mayBeSole) expect(results).not.toContain(true)
+    // Until the joining node's promotion is committed, the old voters need the loader, and either outcome is right.
+    const isPromoting = activity === 'joining' && role === 'loader' && size >= 2 && (size === 2 || hasMembers)
+    if (size >= 2 && !isRecovering && !isPromoting) expect(results).not.toContain(false)
+    else if (isPermanent && (isRecovering || !isPromoting)) expect(results).not.toContain(true)
 
     if (victim === undefined || !(isPermanent || results.includes(false))) return
     expect(victim.status.failure).toMatchObject({ code: 'ERR_STORE_DISK' })
