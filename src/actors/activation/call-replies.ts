@@ -4,8 +4,9 @@ import { isAsyncIterable } from '../../calls/streams/streams.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { AGAIN, REPEATED } from '../protocol/wire.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
-import { type CallTurn, stoppedError } from '../runtime/turn.ts'
+import { type CallTurn, runInTurn, stoppedError } from '../runtime/turn.ts'
 import { isGivenUp } from './mailbox.ts'
+import type { ChangingActor } from './turn-changes.ts'
 
 /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
 export function mustRun({ host, record, type }: LiveActor, turn: CallTurn): boolean {
@@ -25,7 +26,7 @@ export function mustRun({ host, record, type }: LiveActor, turn: CallTurn): bool
 }
 
 /** Turns the outcome of a finished call into its reply, and saves it. Returns false if the call must get no reply. */
-export function saveReply(activation: LiveActor, turn: CallTurn, isChange: boolean): boolean {
+export function saveReply(activation: ChangingActor, turn: CallTurn, isChange: boolean): boolean {
   // The error may only result from the cancellation, so it must not become the reply to another attempt.
   if (turn.isError && turn.call.isCanceled) return false
 
@@ -39,7 +40,11 @@ export function saveReply(activation: LiveActor, turn: CallTurn, isChange: boole
   if (isStored) record.save()
 
   if (isAsyncIterable(turn.outcome)) {
-    turn.outcome = activation.context.ensureLifetime().guardStream(turn.outcome, record, types)
+    turn.stream = activation.context.ensureLifetime().guardStream(turn.outcome, record, types, {
+      run: (read) => runInTurn(turn, true, read),
+      check: () => activation.state?.checkStreams(),
+    })
+    turn.outcome = turn.stream
     // A stream cannot be repeated.
     record.replies.add(turn.header, true, describeError(stoppedError(address)), isStored, now)
   } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)

@@ -11,6 +11,7 @@ import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/sna
 import type { HostedActor } from '../runtime/hosted-class.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
+import { originTurn } from '../runtime/turn.ts'
 import type { HostedContext } from './hosted-context.ts'
 
 const NO_STATE = snapshotState(undefined)
@@ -23,7 +24,7 @@ interface StateOwner extends LiveActor {
 /** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
 export class ActorState {
   /**
-   * An async turn has failed, and a branch of its code may still be running. Nothing tells when that branch ends, or
+   * An async turn or a stream has failed, and a branch of its code may still be running. Nothing tells when that branch ends, or
    * which edits are its own, so this instance undoes every later change that is made between turns.
    */
   hasFailedAsyncTurn = false
@@ -62,8 +63,12 @@ export class ActorState {
 
     // A field initializer defines its property, so it would hide an accessor of the base class.
     Object.defineProperty(actor, 'state', {
-      get: () => state.value,
+      get: () => {
+        this.#noteAccess()
+        return state.value
+      },
       set: (value: unknown) => {
+        this.#noteAccess()
         state.value = value
       },
     })
@@ -124,6 +129,36 @@ export class ActorState {
     return adoptValue(migrate(decoded, id) ?? decoded, this.#types, own)
   }
 
+  /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
+  #noteAccess(): void {
+    const { lifetime } = this.#activation.context
+    if (lifetime === undefined) return
+    const turn = originTurn()
+    if (turn?.stream !== undefined) lifetime.stateUsedBy(turn.stream)
+  }
+
+  /**
+   * Undoes a change outside a turn, and fails the streams that may have made it. Otherwise, their callers would see a
+   * success, although the next failed turn or a crash loses the change. Committing it instead would work only until
+   * it coincides with an async turn, from whose changes it cannot be told apart.
+   */
+  checkStreams(): void {
+    if (this.#activation.runner.running === undefined) this.#checkStreams()
+  }
+
+  #checkStreams(): void {
+    const { address, context, host } = this.#activation
+    const streams = context.lifetime?.streamsWithState
+    if (streams === undefined || streams.size === 0 || this.#isUnchanged()) return
+
+    const problem = `the state of ${address} changed outside a turn while a stream was using it, so the change was undone`
+    const error = new TsunagiError('ERR_ACTOR_STATE', `${problem}. Use runExclusive() in generators, timers and listeners`)
+    host.problems.failed(address, 'a stream', error)
+    for (const stream of streams) stream.fail(error)
+    this.hasFailedAsyncTurn = true
+    this.rollBack()
+  }
+
   /**
    * Called between turns, where no turn can be failed for a mistake. Reports a change of the state, which it looks for
    * only in a sample of the calls, unless `isThorough` is set. See also {@link ActorState.hasFailedAsyncTurn}.
@@ -133,6 +168,7 @@ export class ActorState {
     const { address, host, type } = this.#activation
     const path = this.#state.findLostWrite()
     if (path !== undefined) host.problems.warnOnce(address, lostWriteError('this.state', path).message, 'lost write')
+    this.#checkStreams()
     const mustCheck = this.hasFailedAsyncTurn || isThorough || type.takeSample(now, this.#snapshot.bytes.length)
     if (!mustCheck || this.#isUnchanged()) return
 

@@ -19,6 +19,14 @@ interface Step {
   isCommitted?: boolean
 }
 
+/** Lets an actor notice that a stream's source has changed the state, which only a turn may do. */
+export interface SourceWatcher {
+  /** Runs the source's code. */
+  run<T>(read: () => T): T
+  /** Calls {@link CommittedStream.fail} if the state has changed. */
+  check(): void
+}
+
 /**
  * The stream that an actor's method has returned. Like a reply, each item waits for the commits that it may depend on.
  * Meanwhile the source is read further, because one item per commit would fall behind a busy actor. The stream fails
@@ -29,11 +37,13 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   readonly #record: ActorRecord
   readonly #signal: AbortSignal
   readonly #types: TypeRegistry | undefined
+  readonly #watcher: SourceWatcher | undefined
   readonly #commits = new Callbacks<[]>()
   readonly #steps: Step[] = []
   #bytes = 0
   #source: 'idle' | 'reading' | 'ended' = 'idle'
   #isAwaited = false
+  #hasItems = false
   /** See {@link CommittedStream.holdUntil}. */
   #deletion: Promise<unknown> | undefined
   /** Undefined once the stream is closed. */
@@ -46,8 +56,10 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     signal: AbortSignal,
     onClose: () => void,
     types?: TypeRegistry,
+    watcher?: SourceWatcher,
   ) {
     this.#types = types
+    this.#watcher = watcher
     this.#reader = openSource(source)
     this.#record = record
     this.#signal = signal
@@ -100,6 +112,11 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     deletion.catch(() => (this.#deletion = undefined))
   }
 
+  /** Ends the stream with an error after the items so far, unless its source has already ended. */
+  fail(error: unknown): void {
+    this.#add({ failure: { error } })
+  }
+
   get #isReady(): boolean {
     return this.#onClose === undefined || this.#steps[0]?.isCommitted === true
   }
@@ -117,17 +134,21 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
       if (this.#steps.length >= MAX_BUFFERED_ITEMS || this.#bytes >= MAX_BUFFERED_BYTES) return
       this.#source = 'reading'
       try {
-        const { done, value } = await this.#reader.next()
+        const { done, value } = await (this.#watcher?.run(() => this.#reader.next()) ?? this.#reader.next())
+        // A check reads the whole state, so checking every item would take quadratic time for a stream of that state.
+        if (done === true || !this.#hasItems) this.#watcher?.check()
+        this.#hasItems = true
         this.#add(done === true ? {} : { item: encodeCallValue(value, this.#types) })
       } catch (error) {
-        this.#add({ failure: { error } })
+        this.fail(error)
+        this.#watcher?.check()
       }
     }
   }
 
   #add(step: Step): void {
     // A source that ends because the actor has stopped must not look complete.
-    if (this.#signal.aborted) return
+    if (this.#signal.aborted || this.#source === 'ended') return
     const committed = (): void => {
       step.isCommitted = true
       this.#commits.call()

@@ -4,7 +4,7 @@ import { yieldToEventLoop } from '../../base/timers.ts'
 import { until } from '../../base/wait.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { ActorRecord } from '../records/record.ts'
-import { CommittedStream } from './committed-stream.ts'
+import { CommittedStream, type SourceWatcher } from './committed-stream.ts'
 import type { HostPhase } from './host-phase.ts'
 import { stoppedError } from './turn.ts'
 
@@ -21,6 +21,8 @@ export class ActorLifetime {
   readonly changes = new Callbacks<[]>()
   /** The background work that is running or waits for a commit. */
   readonly backgroundWork = new Set<Work>()
+  /** The open streams whose sources have used `this.state`, and may still refer to its objects. */
+  readonly streamsWithState = new Set<CommittedStream>()
   readonly #address: string
   readonly #stopping = new AbortController()
   readonly #onUnused: () => void
@@ -58,7 +60,12 @@ export class ActorLifetime {
     return yieldToEventLoop()
   }
 
+  stateUsedBy(stream: CommittedStream): void {
+    if (this.#streams.has(stream)) this.streamsWithState.add(stream)
+  }
+
   #streamEnded(stream: CommittedStream): void {
+    this.streamsWithState.delete(stream)
     this.#streams.delete(stream)
     if (!this.keepsAlive) this.#onUnused()
   }
@@ -87,9 +94,9 @@ export class ActorLifetime {
   }
 
   /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
-  guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
+  guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types: TypeRegistry | undefined, watcher: SourceWatcher): CommittedStream {
     const onClose = (): void => this.#streamEnded(stream)
-    const stream = new CommittedStream(source, record, this.signal, onClose, types)
+    const stream = new CommittedStream(source, record, this.signal, onClose, types, watcher)
     this.#streams.add(stream)
     return stream
   }

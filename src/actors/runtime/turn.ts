@@ -18,6 +18,7 @@ import {
   WAKE_METHOD,
 } from '../protocol/wire.ts'
 import type { CommitWaiter } from '../records/record.ts'
+import type { CommittedStream } from './committed-stream.ts'
 
 /** The names of the turns for two hooks, and for `runExclusive`. */
 export const START = 'onStart'
@@ -101,6 +102,8 @@ export abstract class Turn implements CommitWaiter {
   isUntracked = false
   /** The actor's address, once the turn has been rolled back. */
   failedIn: string | undefined
+  /** The stream that the method has returned. Its source runs after the turn, but in the turn's async context. */
+  stream: CommittedStream | undefined
   /** The result or, with `isError`, what was thrown. */
   outcome: unknown
   awaited: Set<AwaitedCall> | undefined
@@ -257,15 +260,20 @@ export function stoppedError(address: string): TsunagiError {
 const asyncTurn = new AsyncLocalStorage<Turn | undefined>()
 let syncTurn: Turn | undefined
 
+/** The turn that has started the running code, even if that turn has finished. */
+export function originTurn(): Turn | undefined {
+  return syncTurn ?? asyncTurn.getStore()
+}
+
 /** The unfinished turn that the running code belongs to. */
 export function currentTurn(): Turn | undefined {
-  const turn = syncTurn ?? asyncTurn.getStore()
+  const turn = originTurn()
   return turn?.isFinished === false ? turn : undefined
 }
 
 /** Whether the running code has outlived a failed turn of this actor, as a branch of `Promise.all` can. */
 export function isFromFailedTurn(address: string): boolean {
-  return (syncTurn ?? asyncTurn.getStore())?.failedIn === address
+  return originTurn()?.failedIn === address
 }
 
 /** Runs `work` as a part of `turn`, or of no turn. With `isAsync`, that includes the code after an `await`. */
