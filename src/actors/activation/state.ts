@@ -41,6 +41,10 @@ export class ActorState {
    * next start can tell a removed field from one that a newer class adds.
    */
   #defaultFields: readonly string[] = []
+  /** The state's objects just before code from a failed turn used the state, while another turn was running. */
+  #beforeLateCode: ObjectGraph | undefined
+  /** Such code has changed the state, so the running turn must fail rather than commit that change. */
+  #hasLateChange = false
   readonly #activation: StateOwner
   readonly #state: OwnedValue
 
@@ -131,10 +135,30 @@ export class ActorState {
 
   /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
   #noteAccess(): void {
-    const { lifetime } = this.#activation.context
-    if (lifetime === undefined) return
+    const { address, context, runner } = this.#activation
+    if (context.lifetime === undefined && !this.hasFailedAsyncTurn) return
     const turn = originTurn()
-    if (turn?.stream !== undefined) lifetime.stateUsedBy(turn.stream)
+    if (turn?.stream !== undefined) context.lifetime?.stateUsedBy(turn.stream)
+
+    // Late code may only be reading, and throwing in a timer would crash the process. So the state is compared as soon as
+    // that code has yielded. Its change is not simply undone, because a shared queue can run the callback of the running
+    // turn in the async context of a failed one.
+    if (turn?.failedIn !== address || runner.running === undefined) this.#checkLateCode()
+    else if (this.#beforeLateCode === undefined) {
+      this.#beforeLateCode = this.#state.scan()
+      queueMicrotask(() => this.#checkLateCode())
+    }
+  }
+
+  #checkLateCode(): void {
+    const before = this.#beforeLateCode
+    if (before === undefined) return
+    this.#beforeLateCode = undefined
+    try {
+      this.#hasLateChange ||= before.update(this.#state.value, this.#types) !== before
+    } catch {
+      this.#hasLateChange = true
+    }
   }
 
   /**
@@ -165,6 +189,8 @@ export class ActorState {
    */
   checkBetweenTurns(now: number, isThorough: boolean): void {
     this.#hadPendingChange = false
+    this.#beforeLateCode = undefined
+    this.#hasLateChange = false
     const { address, host, type } = this.#activation
     const path = this.#state.findLostWrite()
     if (path !== undefined) host.problems.warnOnce(address, lostWriteError('this.state', path).message, 'lost write')
@@ -184,6 +210,12 @@ export class ActorState {
    */
   encode(turnName: string, isReadOnly: boolean): EncodedTerm | undefined {
     const { address } = this.#activation
+    this.#checkLateCode()
+    if (this.#hasLateChange) {
+      const message = `code that a failed method had started changed the state of ${address} while ${turnName}() was running`
+      this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', `${message}. Use Promise.allSettled() in that method`))
+    }
+
     const graph = this.#state.scan()
     const snapshot = this.#isMigrated || this.#state.mayDiffer(graph) ? this.#takeSnapshot(graph) : this.#snapshot
     const path = this.#state.findLostWrite()

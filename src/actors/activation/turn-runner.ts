@@ -166,7 +166,7 @@ export class TurnRunner {
 
     const isChange = keepOrRollBack(activation, turn)
     // The turn wrote to an old copy of the state, so the actor must restart. A retry would write the same value to that
-    // copy, and the check would not notice it.
+    // copy, and the check would not notice it. A restart also cuts off the code of a failed turn that keeps editing.
     const mustRestart = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
     this.running = undefined

@@ -18,6 +18,11 @@ async function failWith(branch) {
       late = branch(this, gate.promise)
       await Promise.all([late, Promise.reject(new Error('no such product'))])
     }
+    async quote() {
+      gate.resolve('tea')
+      await late
+      this.state.lines.push('quote')
+    }
     read() {
       return { lines: this.state.lines, alarm: this.alarm }
     }
@@ -59,6 +64,21 @@ describe('a branch that outlives its failed method', () => {
     await cart.add('jam')
     await resume()
     expect((await stored()).lines).toEqual(['cake', 'milk', 'jam'])
+  })
+
+  it.for([
+    ['edits', (actor, gate) => gate.then((line) => actor.state.lines.push(line))],
+    ['assigns', (actor, gate) => gate.then(() => (actor.state = { lines: [] }))],
+  ])('fails the async method during which it %s the state', async ([, branch]) => {
+    const { cart, stored } = await failWith(branch)
+    await expect(cart.quote()).rejects.toMatchObject({ code: 'ERR_ACTOR_STATE' })
+    expect((await stored()).lines).toEqual(['cake', 'milk'])
+  })
+
+  it('can read the state while an async method is running', async () => {
+    const { cart, stored } = await failWith((actor, gate) => gate.then(() => actor.state.lines.length))
+    await cart.quote()
+    expect((await stored()).lines).toEqual(['cake', 'milk', 'quote'])
   })
 
   it('cannot schedule a task', async () => {
