@@ -23,6 +23,7 @@
 // In the last two phases, the host has forgotten the activation, and the mailbox is empty. The application's code may
 // still be running, but nothing that it does is stored.
 
+import { isPromiseLike } from '../../base/promise-like.ts'
 import { describeError } from '../../calls/protocol/errors.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { toFencingToken, type Version } from '../../store/engine/version.ts'
@@ -180,7 +181,9 @@ export class Activation implements RunnerOwner {
       const instance = createActor(this.type.Class, this.context) as unknown as HostedActor
       this.state = new ActorState(this, instance)
       this.instance = instance
-      return instance.onStart()
+      const finish = (): unknown => this.context.usedTasks?.finishStart()
+      const result = instance.onStart()
+      return isPromiseLike(result) ? Promise.resolve(result).then(finish) : finish()
     })
   }
 

@@ -19,9 +19,6 @@ export const MISTAKES = {
   postponedAlarm:
     'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs. ' +
     'Set the alarm there only if this.alarm is null',
-  postponedTask: (name: string): string =>
-    `onStart() replaced a task ${name} that was due. If it does so at each start, the task never runs. ` +
-    'Note in the state that it is scheduled, and check that first',
   outdatedDeletion: 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first',
   outdatedSchedule: (name: string): string =>
     `a run of task ${name} scheduled its own key after it was replaced or canceled, which has no effect. ` +

@@ -20,6 +20,7 @@
 //   deleted after its run, so it runs at least once.
 // - An instance has at most one run per id. A replacement waits until the earlier run has returned.
 // - Once other code has replaced or canceled a task, its run can no longer change it.
+// - `onStart` never postpones a due task. It runs at every wake, so the task would never run. See `#held`.
 // - Only a run counts as an attempt. A task that the class does not define stays as it is (see `task-handover.ts`).
 // - The stored wake time is never later than the earliest task, because it is all that hosts know about a stopped
 //   actor. A change can only lower it. Only a pass, which has read both queues, can raise it.
@@ -48,7 +49,7 @@ import type { HostedStorage } from '../storage/storage.ts'
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
 import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
 import { TaskRunner } from './task-runner.ts'
-import { TaskStore } from './task-store.ts'
+import { type NewTask, TaskStore } from './task-store.ts'
 import type { TaskStep } from './task-turns.ts'
 import type { WaitingTasks } from './waiting-tasks.ts'
 
@@ -93,11 +94,14 @@ export class HostedTasks implements TaskBackend {
   readonly #record: ActorRecord
   readonly #store: TaskStore
   readonly #runner: TaskRunner
+  /** The ids of the background tasks from `runExclusive`, which background work may be waiting for. */
+  #origins: Map<string, typeof EXCLUSIVE> | undefined
   /**
-   * Which kind of turn has scheduled a task, by id. It covers only the tasks that `onStart` has scheduled past the next
-   * idle stop, and tasks from `runExclusive`, which background work may be waiting for.
+   * What `onStart` has scheduled for later, by id. A task that would replace a due one stays here until that one has
+   * succeeded, or another turn has changed it. If the instance stops first, the due task wakes the next instance, whose
+   * `onStart` runs again.
    */
-  #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
+  #held: Map<string, readonly [Queue, NewTask]> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
   #changes: Map<string, number> | undefined
   /** No task is due before this time. Undefined until the first pass has read the queues. */
@@ -166,13 +170,17 @@ export class HostedTasks implements TaskBackend {
 
     const data = encodeValue(value, this.#host.environment.types).bytes
     const task = { id, dueAt, failures: 0, data, mark: this.#runner.markFor(turn, id, dueAt) }
-    this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, task)
+    const queue = isBackground ? BACKGROUND : FOREGROUND
+    const mayBeStored = turn.name === START && this.#record.storageId !== undefined && (this.#held?.delete(id) || !changes.has(id))
+    if (mayBeStored && dueAt > this.now()) {
+      this.#held ??= new Map()
+      this.#held.set(id, [queue, task])
+    } else this.#store.put(this.#store.inTurn, queue, task)
     changes.set(id, dueAt)
 
-    const outlastsInstance = turn.name === START && dueAt - this.now() >= this.#activation.type.idleTimeout
-    if (outlastsInstance || (turn.name === EXCLUSIVE && isBackground)) {
+    if (turn.name === EXCLUSIVE && isBackground) {
       this.#origins ??= new Map()
-      setLatest(this.#origins, id, outlastsInstance ? START : EXCLUSIVE, MAX_ORIGINS)
+      setLatest(this.#origins, id, EXCLUSIVE, MAX_ORIGINS)
     } else this.#origins?.delete(id)
   }
 
@@ -183,6 +191,32 @@ export class HostedTasks implements TaskBackend {
     if (this.#record.storageId === undefined && !changes.has(id)) return
     this.#store.delete(this.#store.inTurn, id)
     changes.set(id, NEVER)
+    if (turn.name === START) this.#held?.delete(id)
+  }
+
+  /** The last part of the `onStart` turn. Stores the held tasks that replace no due task. */
+  finishStart(): Promise<void> | undefined {
+    const held = this.#held
+    if (held === undefined) return undefined
+    const ids = [...held.keys()]
+    return Promise.all(ids.map((id) => this.#store.readDueTime(id))).then((times) => {
+      for (const [index, id] of ids.entries()) {
+        const entry = held.get(id)
+        if (entry === undefined || (times[index] ?? NEVER) <= this.now()) continue
+        held.delete(id)
+        this.#store.put(this.#store.inTurn, ...entry)
+      }
+    })
+  }
+
+  /** Called when a task has succeeded, and its deletion has joined the next commit. */
+  finished(id: string): void {
+    const [queue, task] = this.#held?.get(id) ?? []
+    if (queue === undefined || task === undefined || this.#activation.isDeleted) return
+    this.#held?.delete(id)
+    this.#store.put(this.#store.outsideTurn, queue, task)
+    this.changed(id, task.dueAt)
+    this.#requestPass(task.dueAt)
   }
 
   /** Called before the running turn asks to delete the actor. @throws TsunagiError `ERR_UNSUPPORTED` */
@@ -219,12 +253,13 @@ export class HostedTasks implements TaskBackend {
     return [turn, this.#changes]
   }
 
-  #effectOf({ queuedBy }: Turn, changes: ReadonlyMap<string, number>): TurnEffect {
+  #effectOf({ name, queuedBy }: Turn, changes: ReadonlyMap<string, number>): TurnEffect {
     const aborted: BackgroundRun[] = []
     return {
       keep: () => {
         this.#changes = undefined
         for (const [id, dueAt] of changes) {
+          if (name !== START) this.#held?.delete(id)
           const run = this.#runner.runs.get(id)
           if (run?.taskChanged(queuedBy, dueAt === NEVER)) aborted.push(run)
           if (dueAt === NEVER) this.guard.forget(id)
@@ -395,7 +430,7 @@ export class HostedTasks implements TaskBackend {
     if (!this.#activation.isRunning) return { earliest: NEVER, due: [] }
     if (queue === BACKGROUND) this.#runner.reportBlocking(all, count === 0)
 
-    for (const [index, { dueAt, id, position }] of entries.entries()) {
+    for (const [index, { id, position }] of entries.entries()) {
       const task = tasks[index]
       if (task !== undefined) {
         if (pass.changedIds.has(id)) continue
@@ -405,8 +440,6 @@ export class HostedTasks implements TaskBackend {
         continue
       }
 
-      if (dueAt <= now && this.#origins?.get(id) === START)
-        this.#host.problems.warnOnce(this.#activation.address, MISTAKES.postponedTask(splitTaskId(id)[0]))
       this.#store.outsideTurn(position, undefined)
       this.#hasFoundStale = true
       this.#requestPass(0)

@@ -21,6 +21,7 @@ interface Scheduler {
   now(): number
   definitionOf(id: string): TaskDefinition | undefined
   changed(id: string, dueAt: number): void
+  finished(id: string): void
 }
 
 class HostedRun extends BackgroundRun {
@@ -80,7 +81,10 @@ export class TaskRunner {
         return false
       },
       rollBack: () => this.#failed(task, turn.outcome),
-      ended: () => (this.#inTurn = undefined),
+      ended: () => {
+        this.#inTurn = undefined
+        if (!turn.isError) this.#scheduler.finished(task.id)
+      },
     })
     // The task is deleted first, so that it can schedule itself again under the same key.
     this.#store.finish(this.#store.inTurn, task)
@@ -160,6 +164,7 @@ export class TaskRunner {
       if (!counts()) return
       this.#store.finish(this.#store.outsideTurn, task)
       this.#succeeded(task)
+      this.#scheduler.finished(task.id)
     } catch (error) {
       // A retry rewrites the task's data, and many tasks can fail at once.
       while (counts() && this.#activation.record.isBacklogged) if (!(await this.#activation.record.flush())) return

@@ -23,6 +23,8 @@ const ENTRY = encodeValue(true).bytes
 /** Without `bytes`, deletes the key. */
 export type Write = (key: string, bytes: Buffer | undefined) => void
 
+export type NewTask = Omit<LoadedTask, 'position' | 'fence'>
+
 /** Reads and writes the keys in `api/task-format.ts`, for one instance. */
 export class TaskStore {
   readonly #activation: LiveActor
@@ -52,7 +54,7 @@ export class TaskStore {
   }
 
   /** If a write throws, the task is unchanged, and at most a stale entry is added. */
-  put(write: Write, queue: Queue, task: Omit<LoadedTask, 'position' | 'fence'>): void {
+  put(write: Write, queue: Queue, task: NewTask): void {
     const { id, dueAt, failures, data, mark } = task
     const position = formatPosition(queue, dueAt, this.#activation.fence, this.#count++, id)
     write(position, encodeMark(mark))
@@ -101,6 +103,12 @@ export class TaskStore {
 
     if (!this.#positions.has(entry.id)) setLatest(this.#positions, entry.id, position, MAX_REMEMBERED_POSITIONS)
     return { ...entry, failures: failures as number, data: data as Buffer }
+  }
+
+  /** Resolves with undefined if there is no such task. */
+  async readDueTime(id: string): Promise<number | undefined> {
+    const bytes = await this.#kept.read(TASK_SECTION + id)
+    return bytes && parsePosition((decodeValue(bytes) as StoredTask)[0]).dueAt
   }
 
   async readWakeTime(): Promise<unknown> {

@@ -66,13 +66,48 @@ describe('foreground tasks', () => {
     await passUntil(done.promise)
     expect(times.slice(1).map((time, i) => Math.floor((time - (times[i] as number)) / 1000))).toEqual([1, 2, 4])
   })
+})
 
-  it('are reported if onStart keeps postponing them', async () => {
-    const postpone = (actor: Controls) => actor.foreground(() => {}, { key: 'k', delay: 3000 })
-    const { call, logged, pass } = await start({ idleTimeout: 200 }, {}, postpone)
+describe.for(['foreground', 'background'] as const)('a keyed %s task that onStart schedules', (kind) => {
+  /** Records which start has scheduled each run. */
+  async function startWith(body: Body = () => {}, prepare = (_actor: Controls, _start: number) => {}) {
+    let starts = 0
+    const host = await start({ idleTimeout: 200 }, {}, (actor) => {
+      const number = ++starts
+      prepare(actor, number)
+      actor[kind]((self, run) => host.ran.push(number) && body(self, run), { key: 'k', delay: 10_000 })
+    })
+    await host.call(() => {})
+    return host
+  }
+
+  it('runs when it wakes the actor, and then its replacement does', async () => {
+    const { logged, pass, ran } = await startWith()
+    await pass(28_000)
+    expect([ran, logged]).toEqual([[1, 2], []])
+  })
+
+  it('is replaced by a start before it is due', async () => {
+    const { call, pass, ran } = await startWith()
+    await pass(6000)
     await call(() => {})
-    await pass(9000)
-    expect(logged).toEqual([expect.stringContaining('onStart() replaced a task foreground that was due')])
+    await pass(14_000)
+    expect(ran).toEqual([2])
+  })
+
+  it('does not run if onStart cancels it first', async () => {
+    const { pass, ran } = await startWith(undefined, (actor, number) => number === 2 && actor.cancel('k'))
+    await pass(28_000)
+    expect(ran).toEqual([2])
+  })
+
+  it.for([
+    ['cancels its key', (actor: Controls) => actor.cancel('k')],
+    ['deletes the actor', (actor: Controls) => actor.remove()],
+  ] as const)('has no replacement if its run %s', async ([, end]) => {
+    const { pass, ran } = await startWith((actor) => kind === 'foreground' ? end(actor) : actor.exclusive(() => end(actor)))
+    await pass(28_000)
+    expect(ran).toEqual([1])
   })
 })
 
