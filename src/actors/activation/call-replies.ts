@@ -40,10 +40,12 @@ export function saveReply(activation: ChangingActor, turn: CallTurn, isChange: b
   if (isStored) record.save()
 
   if (isAsyncIterable(turn.outcome)) {
-    turn.stream = activation.context.ensureLifetime().guardStream(turn.outcome, record, types, {
+    const lifetime = activation.context.ensureLifetime()
+    turn.stream = lifetime.guardStream(turn.outcome, record, types, {
       run: (read) => runInTurn(turn, true, read),
       check: () => activation.state?.checkStreams(),
     })
+    if (activation.state?.wasUsed) lifetime.stateUsedBy(turn.stream)
     turn.outcome = turn.stream
     // A stream cannot be repeated.
     record.replies.add(turn.header, true, describeError(stoppedError(address)), isStored, now)

@@ -1,4 +1,5 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { queueMicrotask } from '../../base/timers.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
@@ -24,10 +25,12 @@ interface StateOwner extends LiveActor {
 /** Loads, snapshots and rolls back the `state` of one instance, and refuses changes that would not be stored. */
 export class ActorState {
   /**
-   * An async turn or a stream has failed, and a branch of its code may still be running. Nothing tells when that branch ends, or
-   * which edits are its own, so this instance undoes every later change that is made between turns.
+   * An async turn or a stream has failed, and a branch of its code may still be running. Nothing tells when that
+   * branch ends, or which edits are its own, so this instance undoes every later change that is made between turns.
    */
   hasFailedAsyncTurn = false
+  /** `this.state` has been used since the latest turn started, so a stream that the turn returns may refer to it. */
+  wasUsed = false
   /** The state after the last successful turn. */
   #snapshot: EncodedTerm
   /** The result of {@link ActorState.encode}, until its turn has been kept or rolled back. */
@@ -135,6 +138,7 @@ export class ActorState {
 
   /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
   #noteAccess(): void {
+    this.wasUsed = true
     const { address, context, runner } = this.#activation
     if (context.lifetime === undefined && !this.hasFailedAsyncTurn) return
     const turn = originTurn()
@@ -176,7 +180,10 @@ export class ActorState {
     if (streams === undefined || streams.size === 0 || this.#isUnchanged()) return
 
     const problem = `the state of ${address} changed outside a turn while a stream was using it, so the change was undone`
-    const error = new TsunagiError('ERR_ACTOR_STATE', `${problem}. Use runExclusive() in generators, timers and listeners`)
+    const error = new TsunagiError(
+      'ERR_ACTOR_STATE',
+      `${problem}. Use runExclusive() in generators, timers and listeners`,
+    )
     host.problems.failed(address, 'a stream', error)
     for (const stream of streams) stream.fail(error)
     this.hasFailedAsyncTurn = true
@@ -189,6 +196,7 @@ export class ActorState {
    */
   checkBetweenTurns(now: number, isThorough: boolean): void {
     this.#hadPendingChange = false
+    this.wasUsed = false
     this.#beforeLateCode = undefined
     this.#hasLateChange = false
     const { address, host, type } = this.#activation

@@ -21,7 +21,7 @@ export class ActorLifetime {
   readonly changes = new Callbacks<[]>()
   /** The background work that is running or waits for a commit. */
   readonly backgroundWork = new Set<Work>()
-  /** The open streams whose sources have used `this.state`, and may still refer to its objects. */
+  /** The open streams whose methods or sources have used `this.state`, and may still refer to its objects. */
   readonly streamsWithState = new Set<CommittedStream>()
   readonly #address: string
   readonly #stopping = new AbortController()
@@ -94,7 +94,12 @@ export class ActorLifetime {
   }
 
   /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
-  guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types: TypeRegistry | undefined, watcher: SourceWatcher): CommittedStream {
+  guardStream(
+    source: AsyncIterable<unknown>,
+    record: ActorRecord,
+    types: TypeRegistry | undefined,
+    watcher: SourceWatcher,
+  ): CommittedStream {
     const onClose = (): void => this.#streamEnded(stream)
     const stream = new CommittedStream(source, record, this.signal, onClose, types, watcher)
     this.#streams.add(stream)

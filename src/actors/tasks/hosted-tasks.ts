@@ -171,7 +171,9 @@ export class HostedTasks implements TaskBackend {
     const data = encodeValue(value, this.#host.environment.types).bytes
     const task = { id, dueAt, failures: 0, data, mark: this.#runner.markFor(turn, id, dueAt) }
     const queue = isBackground ? BACKGROUND : FOREGROUND
-    const mayBeStored = turn.name === START && this.#record.storageId !== undefined && (this.#held?.delete(id) || !changes.has(id))
+    // Once `onStart` has canceled a stored task, or replaced it with one that is due now, there is nothing to postpone.
+    const mayBeStored =
+      turn.name === START && this.#record.storageId !== undefined && (this.#held?.delete(id) || !changes.has(id))
     if (mayBeStored && dueAt > this.now()) {
       this.#held ??= new Map()
       this.#held.set(id, [queue, task])

@@ -105,7 +105,9 @@ describe.for(['foreground', 'background'] as const)('a keyed %s task that onStar
     ['cancels its key', (actor: Controls) => actor.cancel('k')],
     ['deletes the actor', (actor: Controls) => actor.remove()],
   ] as const)('has no replacement if its run %s', async ([, end]) => {
-    const { pass, ran } = await startWith((actor) => kind === 'foreground' ? end(actor) : actor.exclusive(() => end(actor)))
+    const { pass, ran } = await startWith((actor) =>
+      kind === 'foreground' ? end(actor) : actor.exclusive(() => end(actor)),
+    )
     await pass(28_000)
     expect(ran).toEqual([1])
   })
