@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import type { EventEmitter } from 'node:events'
 import { systemClock } from '../base/clock.ts'
-import { INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
+import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
@@ -53,7 +53,9 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#subscriptions = [DIRECTORY_TOPIC, this.#address.key].map((topic) => this.#subscribe(topic))
 
     this.#pubsub.setMaxListeners(0).on('engine-up', this.#engineUp).on('engine-down', this.#engineDown)
-    this.#pubsub.on('nodeup', this.#introduce).on('nodedown', this.#nodeDown).on('leaving', this.close)
+    this.#pubsub.on('nodeup', this.#introduce).on('nodedown', this.#nodeDown).on('leaving', this.#leaving)
+    const emitter = this.#pubsub as EventEmitter
+    emitter.on(BEFORE_WITHDRAWAL, this.close)
     listener.status('connected')
   }
 
@@ -122,7 +124,9 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#patterns = undefined
     for (const subscription of [...this.#subscriptions, ...this.#eventSubscriptions]) subscription.close()
     this.#pubsub.off('engine-up', this.#engineUp).off('engine-down', this.#engineDown)
-    this.#pubsub.off('nodeup', this.#introduce).off('nodedown', this.#nodeDown).off('leaving', this.close)
+    this.#pubsub.off('nodeup', this.#introduce).off('nodedown', this.#nodeDown).off('leaving', this.#leaving)
+    const emitter = this.#pubsub as EventEmitter
+    emitter.off(BEFORE_WITHDRAWAL, this.close)
     this.#listener.status('disconnected')
     this.#listener.closed?.()
   }
@@ -183,6 +187,12 @@ export class PubSubEndpoint implements NestEndpoint {
     this.isCutOff = true
     this.#forget(({ node }) => node !== this.#address.node)
     this.#listener.status('disconnected')
+  }
+
+  /** Stops new work. The endpoint stays open while running handlers may send requests and replies. */
+  readonly #leaving = (): void => {
+    if (this.#patterns !== undefined) this.serve([])
+    for (const subscription of this.#eventSubscriptions) subscription.close()
   }
 
   readonly #nodeDown = (name: string): void => this.#forget(({ node }) => node === name)

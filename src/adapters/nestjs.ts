@@ -2,6 +2,7 @@ import { createRequire } from 'node:module'
 import type {
   Deserializer,
   IncomingRequest,
+  MessageHandler,
   ReadPacket,
   Serializer,
   Transport,
@@ -25,6 +26,7 @@ import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
 import { NestBalancer } from './nestjs-balancer.ts'
 import { type EndpointAddress, type EndpointListener, type NestEndpoint, openMeshEndpoint } from './nestjs-endpoint.ts'
+import { RunningHandlers } from './nestjs-handlers.ts'
 import { PubSubEndpoint } from './nestjs-pubsub.ts'
 
 const require = createRequire(import.meta.url)
@@ -36,6 +38,7 @@ const { BaseRpcContext, ClientProxy, Server } = requireOptional<typeof import('@
 
 /** How long a closing server waits for the requests that are on their way to it. */
 const TRANSIT_TIMEOUT_MS = 1_000
+const DEFAULT_GRACE_PERIOD_MS = 10_000
 
 /** Options for {@link TsunagiClient}. The client also accepts a promise of a node. */
 export interface TsunagiClientOptions<Node = TsunagiNode> {
@@ -54,7 +57,7 @@ export interface TsunagiClientOptions<Node = TsunagiNode> {
 
 /** Options for {@link TsunagiServer}. The server also accepts a promise of a node. */
 export interface TsunagiServerOptions<Node = TsunagiNode> extends TsunagiClientOptions<Node> {
-  /** Whether `close` waits for in-flight handlers. Requires Nest 12. Default false. */
+  /** Whether `close` waits for in-flight handlers. `node.leave()` always does. Default true. */
   readonly gracefulShutdown?: boolean | undefined
   /** How long `close` waits for in-flight handlers, in milliseconds. Default 10,000. */
   readonly gracePeriod?: number | undefined
@@ -82,6 +85,10 @@ type NodeListeners = { [K in keyof LocalNodeEvents]: (...args: LocalNodeEvents[K
 interface Running {
   readonly node: TsunagiNode
   readonly endpoint: NestEndpoint
+}
+
+interface RunningServer extends Running {
+  readonly handlers: RunningHandlers
 }
 
 /** The context that `@Ctx()` injects into handlers. */
@@ -112,7 +119,9 @@ export class TsunagiServer extends Server<NodeListeners> {
   override transportId: Transport | symbol = TSUNAGI
   readonly #options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>
   readonly #started: Promise<TsunagiNode>
-  #running: Running | undefined
+  #running: RunningServer | undefined
+  /** For the context of each event, a function that starts to count its handler as running. */
+  readonly #events = new WeakMap<object, () => () => void>()
 
   /** @throws OptionError */
   constructor(options: TsunagiServerOptions<TsunagiNode | Promise<TsunagiNode>>) {
@@ -127,10 +136,11 @@ export class TsunagiServer extends Server<NodeListeners> {
   override async listen(callback: (error?: unknown) => void): Promise<void> {
     try {
       const node = await this.#started
+      const handlers = new RunningHandlers(node)
       const endpoint: NestEndpoint = await openEndpoint(node, this.#options, this._status$, {
-        request: (client, pattern, packet) => this.#handle({ node, endpoint }, client, pattern, packet),
+        request: (client, pattern, packet) => this.#receive({ node, endpoint, handlers }, client, pattern, packet),
       })
-      this.#running = { node, endpoint }
+      this.#running = { node, endpoint, handlers }
       endpoint.serve([...this.messageHandlers.keys()])
       callback()
     } catch (error) {
@@ -139,14 +149,14 @@ export class TsunagiServer extends Server<NodeListeners> {
   }
 
   override async close(): Promise<void> {
-    const { gracefulShutdown, gracePeriod } = this.#options
+    const { gracefulShutdown = true, gracePeriod = DEFAULT_GRACE_PERIOD_MS } = this.#options
     const running = this.#running
     this.#running = undefined
     if (running === undefined || running.node.closed) return
 
     await running.endpoint.withdraw(TRANSIT_TIMEOUT_MS)
     await yieldToEventLoop()
-    if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
+    if (gracefulShutdown) await running.handlers.finished(gracePeriod)
     running.endpoint.close()
   }
 
@@ -160,15 +170,59 @@ export class TsunagiServer extends Server<NodeListeners> {
     return this.#options.node as T
   }
 
-  async #handle({ node, endpoint }: Running, client: EndpointAddress, pattern: string, text: string): Promise<void> {
-    const packet: Partial<IncomingRequest> & ReadPacket = await this.deserializer.deserialize(JSON.parse(text), {
-      channel: pattern,
-    })
+  /**
+   * Nest subscribes to the stream of an event's handler, which every interceptor creates, and does not tell when it
+   * ends. For an event, the returned handler therefore consumes the stream itself.
+   *
+   * @internal
+   */
+  override getHandlerByPattern(pattern: string): MessageHandler | null {
+    const handler = super.getHandlerByPattern(pattern)
+    if (!handler) return null
 
-    const context = new TsunagiContext([pattern, client.node, packet.metadata])
-    const { id } = packet
-    if (id === undefined) return this.handleEvent(pattern, packet, context)
+    const runEvent = async (data: unknown, context: unknown, end: () => void): Promise<void> => {
+      try {
+        const stream = this.transformToObservable(await handler(data, context))
+        // Nest ignores a stream's error too, because its exception filters have already seen it.
+        await new Promise<void>((resolve) => stream.subscribe({ error: () => resolve(), complete: resolve }))
+      } finally {
+        end()
+      }
+    }
+    return Object.assign((data: unknown, context: object) => {
+      const start = this.#events.get(context)
+      return start === undefined ? handler(data, context) : runEvent(data, context, start())
+    }, handler)
+  }
 
+  async #receive(server: RunningServer, client: EndpointAddress, pattern: string, text: string): Promise<void> {
+    // The deserializer may be asynchronous, and only its result tells a request from an event.
+    const end = server.handlers.start('event', pattern)
+    try {
+      const packet: Partial<IncomingRequest> & ReadPacket = await this.deserializer.deserialize(JSON.parse(text), {
+        channel: pattern,
+      })
+      const context = new TsunagiContext([pattern, client.node, packet.metadata])
+      const { id } = packet
+      // This is not awaited, because from here on it counts as a request.
+      if (id !== undefined) return this.#handleRequest(server, client, { ...packet, id }, context)
+
+      // An application's `onProcessingStartHook` can keep `handleEvent` from waiting for the handler.
+      this.#events.set(context, () => server.handlers.start('event', pattern))
+      await this.handleEvent(pattern, packet, context)
+    } finally {
+      end()
+    }
+  }
+
+  async #handleRequest(
+    { node, endpoint, handlers }: RunningServer,
+    client: EndpointAddress,
+    { id, data }: IncomingRequest,
+    context: TsunagiContext,
+  ): Promise<void> {
+    const pattern = context.getPattern()
+    const end = handlers.start('request', pattern)
     const reply = (response: WritePacket): Promise<void> =>
       endpoint.reply(client, JSON.stringify(this.serializer.serialize({ ...response, id })))
     const respond = async (response: WritePacket): Promise<void> => {
@@ -179,15 +233,22 @@ export class TsunagiServer extends Server<NodeListeners> {
         logFailure(node, err, `the reply to ${pattern} could not be sent`)
         // This fails too if the connection is gone, and Nest 11 would leave that rejection unhandled.
         await reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true }).catch(() => {})
+      } finally {
+        if (response.isDisposed) end()
       }
     }
 
-    const handler = this.getHandlerByPattern(pattern)
-    if (handler === null) return respond({ err: `there is no handler for ${pattern}`, isDisposed: true })
-    const handle = async () => this.transformToObservable(await handler(packet.data, context))
-    // Nest 11 has no `handleRequest`.
-    if (this.handleRequest === undefined) this.send(await handle(), respond)
-    else this.handleRequest(context, handle, respond)
+    try {
+      const handler = this.getHandlerByPattern(pattern)
+      if (handler === null) return await respond({ err: `there is no handler for ${pattern}`, isDisposed: true })
+      const handle = async () => this.transformToObservable(await handler(data, context))
+      // Nest 11 has no `handleRequest`.
+      if (this.handleRequest === undefined) this.send(await handle(), respond)
+      else await this.handleRequest(context, handle, respond)
+    } catch (error) {
+      end()
+      throw error
+    }
   }
 }
 

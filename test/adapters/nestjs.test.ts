@@ -1,11 +1,12 @@
 /** @module-tag slow */
 import { describeEngines } from '../support/pubsub-engines.ts'
 import 'reflect-metadata'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Controller, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Ctx, EventPattern, MessagePattern, Payload, RpcException, Transport } from '@nestjs/microservices'
-import { firstValueFrom, from, lastValueFrom, NEVER, timeout, toArray } from 'rxjs'
-import { expect, it, vi } from 'vitest'
+import { defer, firstValueFrom, from, lastValueFrom, NEVER, timeout, toArray } from 'rxjs'
+import { describe, expect, it, vi } from 'vitest'
 import {
   TSUNAGI,
   TsunagiClient,
@@ -193,7 +194,7 @@ describeEngines('Nest microservices', (on) => {
 
   it('answer the requests that are in transit when a graceful shutdown starts', async () => {
     await using scene = await threeNodes()
-    const app = await start(scene.b, { requests: { ping: () => 'pong' } }, { gracefulShutdown: true })
+    const app = await start(scene.b, { requests: { ping: () => 'pong' } })
     const client = new TsunagiClient({ node: scene.a, ...on })
     const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1))
     await ping()
@@ -219,7 +220,7 @@ describeEngines('Nest microservices', (on) => {
       asked.resolve()
       return answer.promise
     }
-    const app = await start(scene.b, { requests: { wait: handler } }, { gracefulShutdown: true })
+    const app = await start(scene.b, { requests: { wait: handler } })
     const client = new TsunagiClient({ node: scene.a, ...on })
     const reply = firstValueFrom(client.send({ cmd: 'wait' }, 1))
     await asked.promise
@@ -229,6 +230,60 @@ describeEngines('Nest microservices', (on) => {
     expect(await reply).toBe('done')
     await closed
   })
+
+  describe.each(['close', 'leave'])('finish a running handler before %s() resolves', (method) => {
+    it.each(['event', 'event with a stream', 'request'])('for one %s', async (kind) => {
+      await using scene = await threeNodes()
+      await start(scene.c, { requests: { price: () => 7 } })
+      const prices = new TsunagiClient({ node: scene.b, ...on })
+      const started = deferred()
+      let result: unknown
+      const work = async () => {
+        started.resolve()
+        await sleep(500)
+        result = await firstValueFrom(prices.send({ cmd: 'price' }, 1))
+        return result
+      }
+      const events = { event: work, 'event with a stream': () => defer(work) }
+      const app = await start(scene.b, { events, requests: { request: () => work() } })
+      const client = new TsunagiClient({ node: scene.a, ...on })
+      const reply = firstValueFrom(kind === 'request' ? client.send({ cmd: kind }, 1) : client.emit({ cmd: kind }, 1))
+      await started.promise
+
+      await (method === 'close' ? app.close() : scene.b.leave())
+      expect(result).toBe(7)
+      if (kind === 'request') expect(await reply).toBe(7)
+    })
+  })
+
+  it('do not wait for handlers that have failed', async () => {
+    await using scene = await threeNodes()
+    const fail = vi.fn(() => Promise.reject(new Error('failed')))
+    const handlers = { requests: { ask: () => fail() }, events: { tell: fail, stream: () => defer(fail) } }
+    const app = await start(scene.b, handlers, { gracePeriod: Number.POSITIVE_INFINITY })
+    const client = new TsunagiClient({ node: scene.a, ...on })
+    for (const cmd of ['tell', 'stream']) client.emit({ cmd }, 1)
+    await expect(firstValueFrom(client.send({ cmd: 'ask' }, 1))).rejects.toBeDefined()
+    await expect.poll(() => fail).toHaveBeenCalledTimes(3)
+    await app.close()
+  })
+
+  it.each([{ gracePeriod: 10 }, { gracefulShutdown: false, gracePeriod: Number.POSITIVE_INFINITY }])(
+    'report a handler that outlasts both close() with %o and leave()',
+    async (options) => {
+      await using cluster = await Cluster.create()
+      const warn = vi.fn()
+      const node = await cluster.start('a', { logger: { ...silentLogger, warn } })
+      const endless = vi.fn(() => NEVER)
+      const app = await start(node, { events: { endless } }, options)
+      new TsunagiClient({ node, ...on }).emit({ cmd: 'endless' }, 1)
+      await expect.poll(() => endless).toHaveBeenCalled()
+
+      await app.close()
+      await node.leave({ deadline: 100 })
+      expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringMatching(/Nest handlers .*endless/))
+    },
+  )
 })
 
 /** The distinct results of a burst of requests. */
