@@ -25,12 +25,15 @@ import {
 } from '../connection.ts'
 import { NatsInterests } from './interests.ts'
 import { NatsMembers } from './members.ts'
-import { SENDER_ID_LIMIT, Subjects } from './packet.ts'
+import { defaultPrefix, SENDER_ID_LIMIT, Subjects } from './packet.ts'
 import { NatsOutbox, NatsPublisher } from './publisher.ts'
 import { NatsReceiver, Sequences } from './receiver.ts'
 
 interface EngineOptions {
-  /** The prefix of all subjects. Clusters that share a server need different prefixes. Default `tsunagi`. */
+  /**
+   * The prefix of all subjects. Only nodes with equal prefixes share messages. Default `tsunagi.` and the node's cluster
+   * name, such as `tsunagi.shop`, or `tsunagi` for a node without one.
+   */
   readonly prefix?: string | undefined
   /** Bytes to buffer while disconnected. Messages beyond this limit are dropped and counted. Default 8 MiB. */
   readonly buffer?: number | undefined
@@ -46,7 +49,7 @@ export interface NatsOptions extends NatsConnectionOptions, EngineOptions {}
 const DAY_MS = 24 * 60 * 60 * 1000
 
 const RULES = {
-  prefix: [subjectPrefix, 'tsunagi'],
+  prefix: [subjectPrefix],
   buffer: [integer(0, 2 ** 31), 8 * 1024 * 1024],
   heartbeatInterval: [integer(10, DAY_MS, 'milliseconds'), 10_000],
   silentHeartbeats: [integer(2, 1000), 3],
@@ -105,9 +108,9 @@ class NatsEngine implements Engine {
   #closed: Promise<void> | undefined
 
   constructor(context: EngineContext, setup: NatsSetup<typeof RULES>) {
-    const { limits, readiness, shutdown } = internalsOf(context.host)
+    const { clusters, limits, readiness, shutdown } = internalsOf(context.host)
     const node = context.host.name
-    const subjects = new Subjects(setup.prefix, context.name)
+    const subjects = new Subjects(setup.prefix ?? defaultPrefix(clusters.label), context.name)
     this.#context = context
     this.#maxSplitBytes = limits.fragmentedBytes
     this.#firstConnection = {

@@ -197,6 +197,11 @@ export class Subjects {
   }
 }
 
+/** Keeps clusters that share a server apart. @param cluster empty for a node without a cluster name */
+export function defaultPrefix(cluster: string): string {
+  return cluster === '' ? 'tsunagi' : `tsunagi.${encodeToken(cluster)}`
+}
+
 /** Whether `wildcard` matches `subject`. Only a trailing `*` or `>` is supported. */
 export function covers(wildcard: string, subject: string): boolean {
   return subject.startsWith(wildcard.slice(0, -1)) && subject.length >= wildcard.length

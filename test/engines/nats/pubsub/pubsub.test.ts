@@ -543,6 +543,31 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect([a.nodes(), b.nodes()]).toEqual([['c@127.0.0.1'], []])
   })
 
+  it('separates clusters by their names, unless they choose one prefix', async () => {
+    await using scene = await NatsFixture.create()
+    const open = async (name: string, cluster: string | undefined, engine: NatsOptions = {}) => {
+      const pubsub = await scene.pubsub(name, engine, {}, { cluster })
+      const inbox = new Inbox(pubsub, 'sensors')
+      await pubsub.ready({ timeout: patience })
+      return { pubsub, inbox }
+    }
+    const [a, b, ...others] = await Promise.all([
+      open('a', 'production'),
+      open('b', 'production'),
+      open('c', 'staging'),
+      open('d', undefined),
+      open('e', 'production', { prefix: 'shared' }),
+      open('f', 'staging', { prefix: 'shared' }),
+    ])
+
+    a.pubsub.broadcast('sensors', 1)
+    await b.inbox.including(1)
+    others[2].pubsub.broadcast('sensors', 2)
+    await others[3].inbox.including(2)
+    for (const { pubsub } of others) await pubsub.ready({ timeout: patience })
+    expect(others.map(({ inbox }) => inbox.messages)).toEqual([[], [], [2], [2]])
+  })
+
   it('closes without a server, and with one that does not answer', async () => {
     await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a')
@@ -590,10 +615,11 @@ describeTools('the NATS engine', ['nats-server'], () => {
 
   it('needs only the permissions in docs/operate/nats.md', async () => {
     const page = blocksOf('docs/operate/nats.md').find(({ text }) => text.startsWith('authorization:'))
-    await using scene = await NatsFixture.create(page?.text)
+    // A test run is a cluster of its own.
+    await using scene = await NatsFixture.create(page?.text.replaceAll('.shop.', '.shop%2Ftest.'))
     const as = (user: string): NatsOptions => ({ user, pass: 'change-me' })
-    const publisher = await scene.pubsub('a', as('publisher'), { publishOnly: true })
-    const subscriber = await scene.pubsub('b', as('subscriber'))
+    const publisher = await scene.pubsub('a', as('publisher'), { publishOnly: true }, { cluster: 'shop' })
+    const subscriber = await scene.pubsub('b', as('subscriber'), {}, { cluster: 'shop' })
     const [topic, pattern] = [new Inbox(subscriber, 'sensor:1'), new Inbox(subscriber, 'sensor:*', { pattern: true })]
     await Promise.all([subscriber.ready({ timeout: patience }), publisher.ready({ nodes: 1, timeout: patience })])
     const lost = [losses(publisher), losses(subscriber)]
