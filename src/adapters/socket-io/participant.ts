@@ -138,11 +138,9 @@ export class Participant {
 
   /** Never throws, because the data often comes from a client, and Socket.IO does not catch errors here. */
   saveSession(session: SavedSession): void {
-    const warn = (name: string): void =>
-      this.logOnce('warn', `a recovered socket does not get back the ${name} instance in socket.data: store plain data`)
     try {
       const copy = fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, session))).data
-      this.recovery?.save(withExactData(copy, session.data, warn))
+      this.recovery?.save(withExactData(copy, session.data))
     } catch (err) {
       this.logOnce('error', `a session of ${this.namespace} cannot be saved: ${errorMessage(err)}`, { err })
     }

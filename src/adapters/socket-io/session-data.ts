@@ -9,11 +9,12 @@ import type { SavedSession } from './missed-events.ts'
 /**
  * Adds the exact data to a session's JSON copy, if they differ.
  *
- * @param onInstance called with the class name of each object that loses its class
+ * @throws TypeError if the data holds an instance that would lose its class. A recovered socket skips the middleware
+ *   that created the instance, so the client must connect anew
  * @throws RangeError if the data is nested so deeply that encoding it again, with other sessions, might fail
  */
-export function withExactData(copy: SavedSession, data: unknown, onInstance: (name: string) => void): SavedSession {
-  const exact = toCloneable(data, new Map(), onInstance, 0)
+export function withExactData(copy: SavedSession, data: unknown): SavedSession {
+  const exact = toCloneable(data, new Map(), 0)
   return isDeepStrictEqual(exact, copy.data) ? copy : { ...copy, exactData: serialize(exact).toString('base64') }
 }
 
@@ -21,12 +22,7 @@ export function restoredData({ data, exactData }: SavedSession): unknown {
   return exactData === undefined ? data : deserialize(Buffer.from(exactData, 'base64'))
 }
 
-function toCloneable(
-  value: unknown,
-  copies: Map<object, unknown>,
-  onInstance: (name: string) => void,
-  depth: number,
-): unknown {
+function toCloneable(value: unknown, copies: Map<object, unknown>, depth: number): unknown {
   if (typeof value === 'function' || typeof value === 'symbol') return undefined
   if (typeof value !== 'object' || value === null) return value
   if (types.isDate(value) || types.isRegExp(value) || types.isArrayBuffer(value) || ArrayBuffer.isView(value))
@@ -34,7 +30,7 @@ function toCloneable(
   if (copies.has(value)) return copies.get(value)
   if (depth === MAX_DEPTH) throw new RangeError(`it is nested more than ${MAX_DEPTH} levels deep`)
 
-  const next = (part: unknown): unknown => toCloneable(part, copies, onInstance, depth + 1)
+  const next = (part: unknown): unknown => toCloneable(part, copies, depth + 1)
   // A container is registered before it is filled, because it may contain itself.
   const register = <T>(copy: T): T => copies.set(value, copy).get(value) as T
   if (types.isMap(value))
@@ -43,23 +39,13 @@ function toCloneable(
     return [...value].reduce<Set<unknown>>((set, part) => set.add(next(part)), register(new Set()))
   if (Array.isArray(value)) return Object.assign(register([]), Array.from(value, next))
 
-  const { toJSON, unref, emit } = value as Record<string, unknown>
   if (!isPlainObject(value)) {
-    onInstance(value.constructor?.name)
-    if (typeof toJSON === 'function') return next(toJSON.call(value))
-    // Timers, sockets and database clients belong to this process, and reference much of it.
-    if (typeof unref === 'function' || (typeof emit === 'function' && !isSerializable(value))) return undefined
+    // A timer belongs to the connection that has ended, and the `connection` handler starts another.
+    if ('hasRef' in value && 'refresh' in value) return undefined
+    throw new TypeError(`socket.data holds an instance of ${value.constructor?.name}. Store plain data instead`)
   }
   const copy = register({})
   const fields = Object.fromEntries(Object.entries(value).map(([key, part]) => [key, next(part)]))
   // An assignment would treat a `__proto__` key as the prototype.
   return Object.defineProperties(copy, Object.getOwnPropertyDescriptors(fields))
-}
-
-function isSerializable(value: object): boolean {
-  try {
-    return JSON.stringify(value) !== undefined
-  } catch {
-    return false
-  }
 }

@@ -104,16 +104,28 @@ describe('a saved session', () => {
     expect(scene.a.log.messages('warn')).toEqual([])
   })
 
-  it('warns if an instance in its data loses its class', async () => {
+  it.each(['a', 'b'] as const)('is not restored on server %s if its data would lose a class', async (name) => {
     await using scene = await begin()
     class User {
       since = new Date(0)
     }
-    scene.client.socket.data = { user: new User(), home: new URL('http://localhost/') }
+    // An earlier version of the session must not take its place.
     await scene.disconnect()
-    await scene.connect(scene.b)
-    expect(scene.client.socket.data).toStrictEqual({ user: { since: new Date(0) }, home: 'http://localhost/' })
-    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('User'), expect.stringContaining('URL')])
+    expect(await scene.connect(scene.a)).toBe(true)
+
+    scene.client.socket.data = { users: new Map([[1, new User()]]) }
+    await scene.disconnect()
+    expect(await scene.connect(scene[name])).toBe(false)
+    expect(scene.a.log.messages('error')).toEqual([expect.stringMatching(/cannot be saved.*User/)])
+  })
+
+  it("is restored without its old connection's timers and callbacks", async () => {
+    await using scene = await begin()
+    const timer = setTimeout(() => {})
+    scene.client.socket.data = { user: 'ada', timer, stop: () => clearTimeout(timer) }
+    await scene.disconnect()
+    expect(await scene.connect(scene.b)).toBe(true)
+    expect(scene.client.socket.data).toEqual({ user: 'ada' })
   })
 
   it.each(['a', 'c'] as const)('is lost if server %s is killed, but later sessions are not', async (name) => {
