@@ -41,7 +41,7 @@ export class TsunagiPubSub extends PubSubEngine {
   #introduced: Promise<unknown> | undefined
   #lastId = 0
   #hasWarnedOfWildcard = false
-  /** The most recent delivery and its parsed payload, cached so that all local subscribers share one parse. */
+  /** The most recent delivery and its parsed payload, which each subscriber copies because that is faster than parsing. */
   #last: { readonly delivery: Delivery; readonly payload: unknown } | undefined
 
   /**
@@ -84,7 +84,7 @@ export class TsunagiPubSub extends PubSubEngine {
         if (this.#last?.delivery !== delivery) {
           this.#last = { delivery, payload: json === undefined ? undefined : JSON.parse(json) }
         }
-        return onMessage(this.#last.payload)
+        return onMessage(copyJson(this.#last.payload))
       },
     })
     this.#subscriptions.set(id, subscription)
@@ -102,6 +102,15 @@ export class TsunagiPubSub extends PubSubEngine {
     this.#subscriptions.get(id)?.close()
     this.#subscriptions.delete(id)
   }
+}
+
+function copyJson(value: unknown): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  if (Array.isArray(value)) return value.map(copyJson)
+
+  const copy: Record<string, unknown> = { ...value }
+  for (const key of Object.keys(copy)) copy[key] = copyJson(copy[key])
+  return copy
 }
 
 async function introduce(pubsub: PubSub): Promise<void> {

@@ -13,17 +13,20 @@ import { describeTools } from '../support/tools.ts'
 import { twoNodes } from './two-nodes.ts'
 
 describeEngines('the pub/sub for GraphQL subscriptions', (on) => {
-  it('delivers payloads to all nodes as JSON, and shares them among local subscribers', async () => {
+  it('delivers payloads to all nodes as JSON, and gives each subscriber its own copy', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     const payload = { at: new Date(0), photo: Buffer.from('text'), text: 'Ünï\ud800', none: undefined }
     for (const [trigger, pubsub] of Object.entries({ here, there })) {
       const [first, second] = [deferred<unknown>(), deferred<unknown>()]
-      await pubsub.subscribe(trigger, first.resolve)
+      await pubsub.subscribe(trigger, (own) => {
+        first.resolve(structuredClone(own))
+        Object.assign((own as typeof payload).photo, { viewer: 'ada' })
+      })
       await pubsub.subscribe(trigger, second.resolve)
       await here.publish(trigger, payload)
       expect(await first.promise).toEqual(JSON.parse(JSON.stringify(payload)))
-      expect(await second.promise).toBe(await first.promise)
+      expect(await second.promise).toEqual(await first.promise)
     }
   })
 
