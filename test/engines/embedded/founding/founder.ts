@@ -3,8 +3,16 @@ import { foundingOf } from '../../../../src/engines/embedded/founding/founding.t
 
 let openings = 0
 
-/** Stands in for an engine: it ticks, and records whether it has founded the store. */
+/** Like {@link joinFounder}, but ticks in real time. */
 export function openFounder(node, given = {}) {
+  const founder = joinFounder(node, given)
+  const ticks = setInterval(() => founder.update(), 100)
+  onTestFinished(() => clearInterval(ticks))
+  return founder
+}
+
+/** Stands in for an engine, and records whether it has founded the store. */
+export function joinFounder(node, given = {}) {
   const { name = 'orders', ...options } = given
   const founder = {
     state: 'unfounded',
@@ -21,15 +29,11 @@ export function openFounder(node, given = {}) {
     get problem() {
       return founding.problem
     },
-    close() {
-      clearInterval(ticks)
-      founding.close()
-    },
+    update: () => founding.update(),
+    close: () => founding.close(),
     ...options,
   }
   const founding = foundingOf(node).join(name, founder)
-  const ticks = setInterval(() => founding.update(), 100)
-  onTestFinished(() => clearInterval(ticks))
   founding.update()
   return founder
 }

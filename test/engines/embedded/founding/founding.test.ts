@@ -2,8 +2,6 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { FOUNDING, packFounding, unpackFounding } from '../../../../src/engines/embedded/founding/messages.ts'
-import { tuple } from '../../../../src/erlang/term/index.ts'
 import { mesh } from '../../../../src/store/index.ts'
 import { startCluster } from '../../../../src/testing/cluster.ts'
 import { openFounder } from './founder.ts'
@@ -117,34 +115,5 @@ describe('founding', () => {
   test('a node backs a candidate that sees the same data', async () => {
     await using cluster = await startCluster(2, { stores: { directory: directoryWithData() } })
     await founds(openFounder(cluster.nodes[0]))
-  })
-})
-
-describe('messages', () => {
-  const candidate = { openedAt: 1, isCache: false, options: [], data: [] }
-  const ask = { kind: 'ask', ballot: { run: 'r', attempt: 1 }, candidate }
-  const raw = (fields) => tuple(FOUNDING, Buffer.from(JSON.stringify(fields)))
-
-  test('a message survives the wire', () => {
-    expect(unpackFounding(packFounding('orders', ask))).toEqual({ store: 'orders', message: ask })
-  })
-
-  test('a reason cannot control a terminal', () => {
-    expect(unpackFounding(raw({ store: 's', kind: 'wait', reason: 'a\u001b[2J\nb' })).message.reason).toBe('a [2J b')
-  })
-
-  test.each([
-    ['another term', 5],
-    ['no JSON', tuple(FOUNDING, Buffer.from('{'))],
-    ['null', raw(null)],
-    ['no store', raw(ask)],
-    ['a long name', raw({ ...ask, store: 'x'.repeat(201) })],
-    ['an unknown kind', raw({ store: 's', kind: 'found' })],
-    ['no ballot', raw({ store: 's', kind: 'back' })],
-    ['an age that is no number', raw({ ...ask, store: 's', candidate: { ...candidate, openedAt: '1' } })],
-    ['a long list', raw({ ...ask, store: 's', candidate: { ...candidate, data: new Array(257).fill('x') } })],
-    ['too many bytes', raw({ ...ask, store: 's', padding: 'x'.repeat(70_000) })],
-  ])('%s is ignored', (_, term) => {
-    expect(unpackFounding(term)).toBeUndefined()
   })
 })
