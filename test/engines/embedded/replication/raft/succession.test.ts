@@ -1,8 +1,8 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { describeVoters } from '../../simulation/notation.ts'
 import { only } from '../driver.ts'
 import { appended, hello, put } from '../peer-messages.ts'
-import { type DrivenVoter, startLeader } from './driven-voter.ts'
+import { type DrivenVoter, FIVE, startCandidate, startLeader, vote } from './driven-voter.ts'
 
 const THREE = { voters: ['a', 'b', 'c'] }
 
@@ -15,6 +15,14 @@ const successors = (sent: ReturnType<DrivenVoter['flush']>) => only('timeout-now
 function withLearner(a: DrivenVoter, more: Parameters<typeof hello>[1] = {}): DrivenVoter {
   a.receive('x', hello('x', more))
   acknowledge(a, 'x')
+  return a
+}
+
+/** Starts a leader that only `c` has answered. */
+function startWithSilentB(options: Parameters<typeof startCandidate>[0]): DrivenVoter {
+  const a = startCandidate(options)
+  a.receive('c', vote('2a'))
+  for (const index of [3, 4]) acknowledge(a, 'c', index)
   return a
 }
 
@@ -47,6 +55,31 @@ describe('a change of voters', () => {
     a.tick(1)
     acknowledge(a, 'c')
     expect(votersOf(a)).toBe('a,b,c->a,c')
+  })
+
+  it('does not shrink on an answer that is older than the latest disconnect', () => {
+    const a = startLeader({ voters: FIVE })
+    a.disconnect('e')
+    a.tick(1)
+    acknowledge(a, 'd')
+    a.disconnect('b')
+    expect(votersOf(a)).toBe('a,b,c,d,e')
+    a.tick(1)
+    acknowledge(a, 'd')
+    expect(votersOf(a)).toBe('a,b,c,d,e->a,c,d')
+  })
+
+  it('does not remove a voter that has yet to answer a new leader', () => {
+    const a = startWithSilentB(THREE)
+    a.wait(1000, () => acknowledge(a, 'c'))
+    expect(votersOf(a)).toBe('a,b,c')
+  })
+
+  it('waits until a majority of the new set has answered, to which absent members add nothing', () => {
+    const a = startWithSilentB({ ...THREE, members: FIVE })
+    expect(a.replica.voters.configuration?.sets).toHaveLength(1)
+    for (const index of [3, 4]) acknowledge(a, 'b', index)
+    expect(a.replica.voters.configuration?.sets).toHaveLength(2)
   })
 
   it('promotes a learner only once it has stored what was committed when it arrived', () => {
@@ -115,10 +148,29 @@ describe('a leader that resigns', () => {
     expect(a.replica.log.last.sequence).toBe(6)
   })
 
-  it('does not hand over to a node that is leaving too', () => {
+  it('lets requests through for a heartbeat once its successor has disconnected, and then tries another', () => {
     const a = startLeader()
-    a.receive('b', hello('b', { isLeaving: true }))
+    a.submit(put('before'))
+    resign(a)
+    a.submit(put('during'))
+    a.disconnect('b')
+    expect(a.replica.log.last.sequence).toBe(6)
+    expect(successors([...acknowledge(a, 'c'), ...a.wait(750)])).toEqual([])
+    expect(successors(a.wait(250))).toEqual(['c'])
+  })
+
+  it.each<[string, (a: DrivenVoter) => unknown]>([
+    ['is leaving too', (a) => a.receive('b', hello('b', { isLeaving: true }))],
+    ['cannot store entries', (a) => a.receive('b', appended(4, a.now, { isStoring: false }))],
+    ['has been silent for a lease', (a) => a.wait(5000, () => acknowledge(a, 'c'))],
+  ])('does not hand over to a node that %s', (_name, change) => {
+    const a = startLeader()
+    change(a)
     expect(successors(resign(a))).toEqual(['c'])
+  })
+
+  it('hands over to a less preferred loader', () => {
+    expect(successors(resign(startLeader({ loader: ['a', 'c'] })))).toEqual(['c'])
   })
 
   it('stays if it is the only connected loader', () => {
@@ -131,4 +183,34 @@ it('a leader hands over to a preferred loader once that has caught up, even if i
   const a = startLeader({ ...THREE, loader })
   expect(successors(a.receive('x', hello('x', { loader })))).toEqual([])
   expect([successors(acknowledge(a, 'x')), votersOf(a)]).toEqual([['x'], 'a,b,c'])
+})
+
+it.each([
+  ['hands over', undefined, 1],
+  ['stays if it is a loader', ['a'], 0],
+])('a leader that is no member any more %s', (_name, loader, handovers) => {
+  const a = startLeader({ ...THREE, loader, members: ['b', 'c'] })
+  const sent = [1, 2, 3, 4].flatMap(() => [...a.tick(1), ...acknowledge(a, 'bc')])
+  expect([votersOf(a), successors(sent).length]).toEqual(['b,c', handovers])
+})
+
+it.each<[string, (a: DrivenVoter) => unknown]>([
+  ['has the longest log, even if it is not a loader', (a) => [a.submit(put('k')), acknowledge(a, 'c')]],
+  ['is not leaving', (a) => a.receive('b', hello('b', { loader: ['a', 'b'], isLeaving: true }))],
+])('a leader that closes at once names the successor that %s', (_name, change) => {
+  const a = startLeader({ loader: ['a', 'b'] })
+  change(a)
+  a.replica.close()
+  expect(successors(a.flush())).toEqual(['c'])
+})
+
+it.each([
+  ['hands over to a responsive follower after a minute', undefined, ['c']],
+  ['stays if it is a loader', ['a'], []],
+])('a busy leader %s', (_name, loader, expected) => {
+  const a = startLeader({ loader })
+  vi.spyOn(a.replica.ticks, 'isBusy', 'get').mockReturnValue(true)
+  const reply = () => ['b', 'c'].map((peer) => a.receive(peer, appended(4, a.now, { isResponsive: peer === 'c' })))
+  expect(successors(a.wait(59_750, reply))).toEqual([])
+  expect(successors(a.wait(250, reply))).toEqual(expected)
 })

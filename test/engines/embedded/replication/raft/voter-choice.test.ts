@@ -72,6 +72,7 @@ describe('with members, the leader', () => {
     ['picks exactly its list', 'abc', 'abcdx', { members: 'abcd' }, 'abcd'],
     ['lets an absent or leaving member keep its vote', 'abc', 'ab', { members: 'abc', leaving: 'b' }, undefined],
     ['waits until a majority of the new list could commit the change', 'a', 'ab', { members: 'abcd' }, undefined],
+    ['does not count a member that is not eligible', 'a', 'ab', { members: 'abc', ineligible: 'b' }, undefined],
     ['fixes voters that it had chosen freely', 'abc', 'abc', { members: 'abc', isFixed: false }, 'abc'],
   ])('%s', (_name, current, fit, setup, expected) => {
     expect(choose(current, fit, setup)).toBe(expected)
@@ -80,4 +81,16 @@ describe('with members, the leader', () => {
   it('lists a member that it has never seen without a copy, so that no node casts its vote', () => {
     expect(chooseInfos('a', 'ab', { members: 'abc' })).toEqual([voter('a'), voter('b'), absentMember('c', '')])
   })
+})
+
+it.each<Partial<VoterInfo>>([{ name: 'x' }, { copy: 'new' }, { incarnation: 1 }])(
+  'a voter that has changed to %o is promoted again',
+  (change) => {
+    const fit = [{ voter: voter('a', change), isVoter: true, isEligible: true, isLeaving: false }]
+    expect(chooseVoters({ sets: [[voter('a')]], isFixed: false }, fit, undefined)).toEqual([voter('a', change)])
+  },
+)
+
+it('an absent member counts as durable only if its copy is known', () => {
+  expect(['a', ''].map((copy) => absentMember('a', copy).isDurable)).toEqual([true, false])
 })

@@ -58,8 +58,9 @@ describe('a quorum', () => {
 
   it('counts a cloned directory once, for the process that opened it first', () => {
     const { peers, quorums } = setUp(['abc'], '')
-    peers.set('x', hello('x', { ids: ['b'], openedAt: 2 })).set('y', hello('y', { ids: ['b'], openedAt: 1 }))
-    expect(quorums('xy', 'ax', 'ay')).toEqual(['ay'])
+    for (const [name, openedAt] of Object.entries({ x: 2, y: 1, z: 3 }))
+      peers.set(name, hello(name, { ids: ['b'], openedAt }))
+    expect(quorums('xyz', 'ax', 'ay', 'az')).toEqual(['ay'])
   })
 
   it('has reached the highest value that a majority of each set has', () => {
@@ -72,6 +73,38 @@ describe('a quorum', () => {
         expect(setUp(sets).voters.quorumValue(value)).toBe(Math.min(...sets.map(median)))
       }),
     )
+  })
+})
+
+describe('the voters', () => {
+  it.each([
+    ['a', '', { isSole: true, areAllConnected: true, hasQuorum: true }],
+    ['abc', 'bc', { isSole: false, areAllConnected: true, hasQuorum: true }],
+    ['abc', 'b', { isSole: false, areAllConnected: false, hasQuorum: true }],
+    ['abc', 'x', { isSole: false, areAllConnected: false, hasQuorum: false }],
+  ])('%s, with the peers "%s", are %o', (set, connected, expected) => {
+    const { areAllConnected, hasQuorum, isSole } = setUp([set], connected).voters
+    expect({ areAllConnected, hasQuorum, isSole }).toEqual(expected)
+  })
+
+  it('are described once each, under the name of the node that has their copy', () => {
+    const { peers, voters } = setUp(['ab', 'abc'], '')
+    peers.set('x', hello('x', { ids: ['b'] }))
+    expect(voters.describe()).toEqual([
+      { node: 'a', machine: 'a', isConnected: true },
+      { node: 'x', machine: 'b', isConnected: true },
+      { node: 'c', machine: 'c', isConnected: false },
+    ])
+  })
+
+  it.each([
+    [['abc'], 'b', ''],
+    [['abc'], 'bc', 'bc'],
+    [['ab'], 'b', 'b'],
+    [['abc', 'ad'], 'bd', 'd'],
+  ])('%j without %s are blocked by "%s"', (sets, lost, expected) => {
+    const blocking = setUp(sets).voters.blocking(({ name }) => lost.includes(name))
+    expect(blocking.map(({ name }) => name).join('')).toBe(expected)
   })
 })
 
