@@ -10,9 +10,10 @@ import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
-import type { Build, Durations, RouteRequest } from './cache.ts'
+import { type Build, type Durations, type RouteRequest, tagsOfRoute } from './cache.ts'
 import type { IncrementalEntry } from './incremental-handler.ts'
 import { MemoryCache } from './memory-cache.ts'
+import { filterResults } from './postponed-state.ts'
 
 interface Meta {
   readonly status?: number
@@ -96,11 +97,18 @@ export class BuildOutput implements Build {
     }
     return entry({
       html,
-      postponed: meta.postponed,
+      postponed: postponedOf(meta),
       rscData: isFallback || isPartial ? undefined : await readFile(`${path}.rsc`),
       segmentData: meta.segmentPaths && (await readSegments(path, meta.segmentPaths)),
     })
   }
+}
+
+/** A fallback shell also carries the results of its route's built pages. Their tags would not expire the shell. */
+function postponedOf(meta: Meta): Meta['postponed'] {
+  if (!meta.postponed || !meta.routeCache?.isFallback) return meta.postponed
+  const own = tagsOfRoute(meta)
+  return filterResults(meta.postponed, (tags) => tags.every((tag) => own.includes(tag)))
 }
 
 function pagePathOf(key: string): string {

@@ -84,7 +84,10 @@ export default class IncrementalHandler {
     // The cache may hold a valid entry, such as the build's page, that a brief outage must not replace.
     if (startedAt === 'unavailable') return
 
-    const data: IncrementalEntry = { value, lastModified: localTime(), cacheControl }
+    // Next.js sends a page's props as JSON, so `toJSON` must apply before they lose their classes.
+    const stored =
+      value?.kind === 'PAGES' ? { ...value, pageData: JSON.parse(JSON.stringify(value.pageData ?? {})) } : value
+    const data: IncrementalEntry = { value: stored, lastModified: localTime(), cacheControl }
     await currentCache().write(key, { data, tags: tagsOfRoute(value), startedAt, route, isOnDemand })
   }
 

@@ -17,6 +17,7 @@ import {
   routeTag,
   tagsOfRoute,
 } from './cache.ts'
+import { filterResults } from './postponed-state.ts'
 import { type Freshness, Revalidations } from './revalidations.ts'
 
 /** A request waits this long for a store, and then renders without the cache. Loading a route can block a peer for seconds. */
@@ -71,9 +72,15 @@ export class SharedCache implements Cache {
     const found = await this.#attempt(() => this.#read(key, tags, route))
     if (found !== 'unavailable' || !route?.isFallback) return found as Hit<T> | 'miss' | 'unavailable'
 
-    // Next.js can fail to render an empty fallback shell, and such a shell shows nothing that could be outdated.
+    // Next.js can fail to render an empty fallback shell, and without its results, nothing in it can be outdated.
     const shell = await this.#build.read(key, route)
-    return shell?.value?.html === '' ? { data: shell as T, isStale: false } : found
+    if (shell?.value?.html !== '') return found
+    const { postponed } = shell.value
+    const value = {
+      ...shell.value,
+      postponed: typeof postponed === 'string' ? filterResults(postponed, () => false) : postponed,
+    }
+    return { data: { ...shell, value } as T, isStale: false }
   }
 
   async write(key: string, { data, tags, startedAt, route, isOnDemand }: Rendered): Promise<void> {

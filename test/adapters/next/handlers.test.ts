@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { text } from 'node:stream/consumers'
+import { deflateSync, inflateSync } from 'node:zlib'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { localTime, OPEN_CACHE } from '../../../src/adapters/next/cache.ts'
 import IncrementalHandler from '../../../src/adapters/next/incremental-handler.ts'
@@ -32,6 +33,19 @@ const keyOf = (path: string): string => `/route-cache/KIND/0a1b/$${path}`
 const headers = (tags: string) => ({ 'x-next-cache-tags': tags })
 const page = (html: string, tags = 'menu') => ({ kind: 'APP_PAGE', html, headers: headers(tags) })
 
+const RESULTS = {
+  cache: { logo: { entry: { tags: ['layout'] } }, price: { entry: { tags: ['layout', 'tea'] } } },
+  fetch: { year: {}, stock: { tags: ['tea'] } },
+}
+const POSTPONED = `5:state${deflateSync(JSON.stringify({ store: RESULTS })).toString('base64')}`
+
+/** The keys of the cached results from which Next.js would resume a shell's render. */
+function resultsIn(shell: { value: Record<string, unknown> | null } | null): string[] {
+  const packed = `${shell?.value?.postponed}`.replace('5:state', '')
+  const { cache, fetch } = JSON.parse(`${inflateSync(Buffer.from(packed, 'base64'))}`).store
+  return Object.keys({ ...cache, ...fetch })
+}
+
 afterEach(() => {
   Reflect.deleteProperty(globalThis, OPEN_CACHE)
   vi.restoreAllMocks()
@@ -57,7 +71,7 @@ function createBuild(builtAt = Date.now() - HOUR_MS): string {
     'server/app/about.segments/_tree.segment.rsc': 'tree',
     'server/app/about.meta': meta('/about', { headers: headers('about'), segmentPaths: ['/_tree', '/missing'] }),
     'server/app/[id].html': '',
-    'server/app/[id].meta': meta('/[id]', { postponed: 'state' }, true),
+    'server/app/[id].meta': meta('/[id]', { postponed: POSTPONED, headers: headers('layout') }, true),
     'server/app/feed.body': 'feed',
     'server/app/feed.meta': meta('/feed', { status: 201 }),
     'server/pages/old.html': 'old',
@@ -268,6 +282,14 @@ describe("Next.js's shared cache", () => {
     expect(await a.call()).toBeUndefined()
   })
 
+  it("stores a page's props as the JSON that Next.js sends", async () => {
+    const { a, b } = await openPair()
+    await a
+      .request()
+      .set(keyOf('/offer'), { kind: 'PAGES', pageData: { link: new URL('http://127.0.0.1/') } }, OLD_PAGE)
+    expect((await b.oldPage('/offer'))?.value?.pageData).toEqual({ link: 'http://127.0.0.1/' })
+  })
+
   it('shares revalidations with another build, but no entries', async () => {
     const { a, cluster } = await openPair()
     const next = await openServer(await cluster.join('next'), createBuild())
@@ -304,7 +326,7 @@ describe("the build's routes", () => {
     })
     expect(await read('/old', { kind: 'PAGES' })).toEqual({ kind: 'PAGES', html: 'old', pageData: { pageProps: 1 } })
     expect(await read('/[id]', PAGE)).toBeUndefined()
-    expect(await read('/[id]', { ...PAGE, isRoutePPREnabled: true })).toMatchObject({ html: '', postponed: 'state' })
+    expect(await read('/[id]', { ...PAGE, isRoutePPREnabled: true })).toMatchObject({ html: '' })
 
     expect(await read('/../pages/old', PAGE)).toBeUndefined()
     expect(await a.request().get('/route-cache/KIND/another/$/about', PAGE)).toBeNull()
@@ -330,6 +352,11 @@ describe("the build's routes", () => {
     expect(await b.html('/about')).toBe('new')
     await a.evict()
     expect(await b.html('/about')).toBeUndefined()
+  })
+
+  it('keep only the cached results that the tags of a fallback shell cover', async () => {
+    const { a } = await openPair()
+    expect(resultsIn(await a.request().get(keyOf('/[id]'), { ...PAGE, isFallback: true }))).toEqual(['logo', 'year'])
   })
 
   it('are kept when another build renders them again', async () => {
@@ -392,7 +419,8 @@ describe('without its stores, the cache', () => {
     expect(await elapseUntil(handler.get(keyOf('/about'), PAGE))).toBeNull()
     // The fake clock stands still, so these do not wait.
     expect(await b.call()).toBeUndefined()
-    expect(await b.request().get(keyOf('/[id]'), { ...PAGE, isFallback: true })).toMatchObject({ value: { html: '' } })
+    const shell = await b.request().get(keyOf('/[id]'), { ...PAGE, isFallback: true })
+    expect([shell?.value?.html, resultsIn(shell)]).toEqual(['', []])
     expect(warnings.filter((line) => line.includes('without the shared cache'))).toHaveLength(1)
 
     const fromNext = functions.updateTags(['other'])
