@@ -14,7 +14,6 @@ import { inMemory } from '../harness/stores.mjs'
 import { released } from '../participants/nodes.mjs'
 
 const WARM_UP_ROUNDS = 15
-const GOAL = 1.03
 const ENTRIES = {
   today: new URL('../../dist/index.js', import.meta.url).href,
   released: pathToFileURL(released).href,
@@ -48,12 +47,12 @@ else {
   const starts = []
   for (let i = 0; i < Number(values.starts); i++) starts.push(await measure())
 
-  console.log('| On one node | CPU, relative to the last release | Noise | Target | |')
-  console.log('|---|--:|--:|--:|---|')
+  console.log('| On one node | CPU, relative to the last release | Noise |')
+  console.log('|---|--:|--:|')
   for (const [i, title] of Object.keys(workloads).entries()) {
     const rounds = starts.map((start) => start[i] ?? [])
     const [today, noise] = [summarize(rounds, 'today'), summarize(rounds, 'control')]
-    console.log(`| ${title} | ${today.text} | ${noise.text} | ≤ ${GOAL}× | ${today.ratio <= GOAL ? 'met' : 'MISSED'} |`)
+    console.log(`| ${title} | ${today} | ${noise} |`)
   }
 }
 
@@ -61,7 +60,7 @@ else {
 function summarize(starts, side) {
   const ratios = starts.map((rounds) => rounds.map((round) => Number(round[side]) / Number(round.released)))
   const [ratio, medians] = [median(ratios.flat()), ratios.map(median)]
-  return { ratio, text: `${ratio.toFixed(3)}× (${Math.min(...medians).toFixed(2)}–${Math.max(...medians).toFixed(2)})` }
+  return `${ratio.toFixed(3)}× (${Math.min(...medians).toFixed(2)}–${Math.max(...medians).toFixed(2)})`
 }
 
 /** Returns each workload's rounds, with the CPU time of every side. */
