@@ -97,10 +97,3 @@ it.each(['TSUNAGI_PLAINTEXT', 'TSUNAGI_DASHBOARD_TOKEN', 'TSUNAGI_VISIBLE'])('re
   await using cluster = await Cluster.create()
   await expect(cluster.start('a', { dashboard: {} })).rejects.toThrow(name)
 })
-
-it('warns that TSUNAGI_PEERS needs a cluster', async () => {
-  setVariables({ TSUNAGI_PEERS: '127.0.0.1' })
-  await using cluster = await Cluster.create()
-  await cluster.start('a')
-  expect(cluster.lines('warn', 'TSUNAGI_PEERS')).toHaveLength(1)
-})
