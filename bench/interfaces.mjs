@@ -74,8 +74,8 @@ async function startNodes(build, root) {
 
 /** Runs one node. @param {Setup} setup */
 async function serve({ entry, options, root, ms }) {
-  const require = createRequire(entry)
-  const { silentLogger, startNode } = require('./index.js')
+  const load = createRequire(entry)
+  const { silentLogger, startNode } = load('./index.js')
   const node = await startNode({ ...options, logger: silentLogger })
   const env = { ...process.env, ERL_EPMD_PORT: `${options.epmd.port}`, TSUNAGI_COOKIE: options.cookie }
   const run = async (/** @type {string} */ program, /** @type {string[]} */ ...args) =>
@@ -95,7 +95,7 @@ async function serve({ entry, options, root, ms }) {
 
   answerParent({
     async join(size) {
-      side = await openInterfaces(node, require, run, size)
+      side = await openInterfaces(node, load, run, size)
     },
     isLoader: () => node.store().status.role === 'loader',
     ...Object.fromEntries(Object.entries(WORKLOADS).map(([title, workload]) => [title, () => time(workload)])),

@@ -17,11 +17,11 @@ const CATALOG = rows(20_000).map((it) => [`catalog:${it.id}`, it])
  * Opens the stores, adapters, actors and services on one node.
  *
  * @param {any} node
- * @param {NodeJS.Require} require loads files of the node's build
+ * @param {NodeJS.Require} load requires files of the node's build
  * @param {(program: string, ...args: string[]) => Promise<string>} run runs a program that can reach the node
  * @param {number} size the number of nodes
  */
-export async function openInterfaces(node, require, run, size) {
+export async function openInterfaces(node, load, run, size) {
   const store = node.store()
   await store.ready({ nodes: size - 1, timeout: 60_000 })
   store.service('cart', () => ({
@@ -31,7 +31,7 @@ export async function openInterfaces(node, require, run, size) {
     },
   }))
 
-  class Cart extends require('./index.js').Actor {
+  class Cart extends load('./index.js').Actor {
     state = { items: /** @type {unknown} */ (null), visits: 0 }
     visit() {
       this.state.items ??= INPUTS[/** @type {keyof typeof INPUTS} */ (this.id)]
@@ -40,20 +40,20 @@ export async function openInterfaces(node, require, run, size) {
   }
   await node.hostActors({ Cart })
 
-  const limiter = new (require('./adapters/rate-limit.js').TsunagiRateLimitStore)(node)
+  const limiter = new (load('./adapters/rate-limit.js').TsunagiRateLimitStore)(node)
   limiter.init({ windowMs: 60_000 })
-  const { createTsunagiBackend } = require('./adapters/bullmq/index.js')
-  const queue = new (require('bullmq').Queue)('mails', { connection: { node } }, createTsunagiBackend)
+  const { createTsunagiBackend } = load('./adapters/bullmq/index.js')
+  const queue = new (load('bullmq').Queue)('mails', { connection: { node } }, createTsunagiBackend)
   // Otherwise, `tsunagi status` fails because the queue has no worker.
   await queue.pause()
   return {
     node,
     store,
     limiter,
-    sessions: new (require('./adapters/express-session.js').TsunagiSessionStore)(node),
-    cache: new (require('keyv').Keyv)({ store: new (require('./adapters/keyv.js').KeyvTsunagi)(node) }),
+    sessions: new (load('./adapters/express-session.js').TsunagiSessionStore)(node),
+    cache: new (load('keyv').Keyv)({ store: new (load('./adapters/keyv.js').KeyvTsunagi)(node) }),
     queue,
-    cli: (/** @type {string[]} */ ...args) => run(process.execPath, require.resolve('./cli/main.js'), ...args),
+    cli: (/** @type {string[]} */ ...args) => run(process.execPath, load.resolve('./cli/main.js'), ...args),
     /** Times a request to the store's GenServer. @param {string} request */
     async elixir(request) {
       const script = `call = fn -> {:ok, _} = GenServer.call({:tsunagi_store, :"${node.name}"}, ${request}) end
