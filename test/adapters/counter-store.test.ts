@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { CounterStore } from '../../src/adapters/counter-store.ts'
 import { TsunagiRateLimitStore } from '../../src/adapters/rate-limit.ts'

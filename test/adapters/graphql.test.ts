@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { buildSchema, type ExecutionResult, parse, subscribe } from 'graphql'
 import { withFilter } from 'graphql-subscriptions'
 import { expect, it, vi } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { QueueEvents, Worker } from 'bullmq'
 import cron from 'node-cron'
 import { describe, it } from 'vitest'

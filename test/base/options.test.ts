@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { describe, expect, it } from 'vitest'
 import { OptionError, describe as picture, TsunagiError } from '../../src/base/errors.ts'
 import * as check from '../../src/base/options.ts'

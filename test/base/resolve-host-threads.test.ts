@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, expect, it, vi } from 'vitest'
 

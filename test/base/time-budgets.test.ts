@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, vi } from 'vitest'
 import { TimeSlice } from '../../src/base/time-slice.ts'
 import { isTurnOver, nextTurn, takeTurn } from '../../src/base/turn.ts'

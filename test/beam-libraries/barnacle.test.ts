@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Barnacle's README, translated.
 import { describe, expect, it, vi } from 'vitest'
 import { custom, dns, localEpmd, staticNodes } from '../../src/cluster/index.ts'

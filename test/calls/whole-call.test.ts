@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // What depends on the whole lifetime of a call: retries of uploads, progress, stuck code, shutdown and balancing.
 
 import { once } from 'node:events'

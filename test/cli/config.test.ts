@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { Folder } from '../config/folder.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { join } from 'node:path'
 import { afterEach, expect, it, vi } from 'vitest'
 import { run } from '../../src/cli/program.ts'

@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, vi } from 'vitest'
 import { defaultNodeName, resolveCluster } from '../../src/cluster/named-cluster.ts'
 

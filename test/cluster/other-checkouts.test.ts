@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { mkdirSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { startNode } from '../../src/index.ts'
 import { LogBook } from '../erlang/process/network.ts'

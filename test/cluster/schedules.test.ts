@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { EventEmitter, once } from 'node:events'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

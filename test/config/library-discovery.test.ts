@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { dns, dnsSrv } from '../../src/cluster/strategies/dns.ts'
 import { loadConfig } from '../../src/config/index.ts'

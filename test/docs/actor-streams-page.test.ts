@@ -1,4 +1,8 @@
-/** Runs the stream of docs/actors/alarms-and-tasks.md that finishes during a deploy, as printed. */
+/**
+ * Runs the stream of docs/actors/alarms-and-tasks.md that finishes during a deploy, as printed.
+ *
+ * @module-tag slow
+ */
 import { EventEmitter, once } from 'node:events'
 import { transformWithOxc } from 'vite'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,8 @@
-/** Tests docs/calls/data-types.md: the values that it describes reach a real Elixir node as it says. */
+/**
+ * Tests docs/calls/data-types.md: the values that it describes reach a real Elixir node as it says.
+ *
+ * @module-tag slow
+ */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

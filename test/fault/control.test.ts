@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import * as op from '../../src/erlang/link/control.ts'
 import { atom, Float, Pid, Reference, type Term, tuple } from '../../src/erlang/term/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { atom } from '../../src/erlang/term/index.ts'
 import { event } from '../support/cluster.ts'

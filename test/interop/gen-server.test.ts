@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeAll, expect, it } from 'vitest'
 import { ExitError } from '../../src/erlang/process/exit-reason.ts'
 import type { From } from '../../src/erlang/process/from.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeAll, expect, test } from 'vitest'
 import { atom, type Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { encodeTerm } from '../../src/erlang/term/encode.ts'
 import { exact } from '../../src/erlang/term/exact.ts'

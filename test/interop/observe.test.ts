@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import { shows } from '../observe/watching.ts'

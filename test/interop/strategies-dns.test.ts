@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { dns, dnsSrv } from '../../src/cluster/index.ts'
 import { Dnsmasq } from '../cluster/strategies/dns/dnsmasq.ts'

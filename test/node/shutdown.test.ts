@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { yieldToEventLoop } from '../../src/base/timers.ts'
 import type { RemainingWork } from '../../src/erlang/peers/connector.ts'

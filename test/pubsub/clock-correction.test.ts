@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, vi } from 'vitest'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { Cluster } from '../support/cluster.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Like `codec-fuzz.test.ts`, for the messages of a link: with an atom cache, each frame depends on all earlier ones.
 
 import { existsSync } from 'node:fs'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import type * as tsunagi from '../../src/index.ts'
 import type { LockHandle, Store } from '../../src/store/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'

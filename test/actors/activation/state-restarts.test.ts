@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { Actor } from '../../../src/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'

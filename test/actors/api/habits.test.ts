@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { Actor, ConnectedActor, type Connection, defineTask } from '../../../src/index.ts'
 import { TestSocket } from '../../../src/testing/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { randomUUID } from 'node:crypto'
 import { describe, expect, it, vi } from 'vitest'
 import { StorageActor, type StorageListOptions, type TsunagiNode } from '../../../src/index.ts'

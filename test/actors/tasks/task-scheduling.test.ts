@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { ActorRecord } from '../../../src/actors/records/record.ts'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { ClientMonitor } from '../../../src/adapters/bullmq/clients.ts'
 import type { ProbeResult } from '../../../src/base/port-probe.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { HANDOVER, MessageType } from '../../../src/adapters/socket-io/messages.ts'
 import { PeerServers } from '../../../src/adapters/socket-io/peer-servers.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { MessageType } from '../../../src/adapters/socket-io/messages.ts'
 import { Standbys } from '../../../src/adapters/socket-io/standbys.ts'

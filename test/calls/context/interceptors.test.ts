@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { once } from 'node:events'
 import { inspect } from 'node:util'

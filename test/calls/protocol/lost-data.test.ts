@@ -2,7 +2,7 @@ import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import { toElixir } from '../../../src/elixir/client/index.ts'
 import { decode, encode } from '../../../src/erlang/term/index.ts'
-import { Actor, type StartOptions } from '../../../src/index.ts'
+import { Actor, type StartOptions, silentLogger } from '../../../src/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
 function* letters() {
@@ -35,7 +35,7 @@ const disk = {
 it.each<StartOptions['instances']>(['reject', 'json'])(
   'rejects an iterable object literal in calls, actors and stores, with instances: %s',
   async (instances = 'reject') => {
-    await using cluster = await startCluster(2, { instances })
+    await using cluster = await startCluster(2, { instances, logger: silentLogger })
     const [caller, provider] = cluster.nodes
     provider.expose({ disk })
     await provider.hostActors({ Shelf })

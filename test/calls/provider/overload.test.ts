@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../../src/base/clock.ts'
 import { TimeSlice } from '../../../src/base/time-slice.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TypedCallOptions } from '../../../src/calls/caller/call-settings.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { dns, dnsSrv } from '../../../src/cluster/strategies/dns.ts'
 import { kubernetes } from '../../../src/cluster/strategies/kubernetes.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { lookup } from 'node:dns/promises'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { describe, expect, it } from 'vitest'
 import { AtomBudget, IncomingAtomCache, NoAtomCache, OutgoingAtomCache } from '../../../src/erlang/link/atom-cache.ts'
 import { ProtocolError } from '../../../src/erlang/link/errors.ts'

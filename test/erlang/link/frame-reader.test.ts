@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { getHeapStatistics } from 'node:v8'
 import { describe, expect, it } from 'vitest'
 import { FrameReader } from '../../../src/erlang/link/link.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { describe, expect, it } from 'vitest'
 import { NoAtomCache, OutgoingAtomCache } from '../../../src/erlang/link/atom-cache.ts'
 import { MessageWriter } from '../../../src/erlang/link/message-writer.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { afterEach, expect, it, vi } from 'vitest'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import { Folder } from '../../config/folder.ts'

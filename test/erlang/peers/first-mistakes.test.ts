@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { once } from 'node:events'
 import { expect, it, vi } from 'vitest'
 import { createClient } from '../../../src/elixir/client/index.ts'

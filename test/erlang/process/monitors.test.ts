@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { Process } from '../../../src/erlang/process/process.ts'
 import { atom } from '../../../src/erlang/term/atom.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import { Cluster, event } from '../../support/cluster.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { createLogger, silentLogger } from '../../../src/base/logger.ts'
 import type { Process } from '../../../src/erlang/process/process.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, vi } from 'vitest'
 import { StoredEntry, ValueDecoder } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'

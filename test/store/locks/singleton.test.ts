@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { once } from 'node:events'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'

@@ -1,12 +1,14 @@
+/** @module-tag slow */
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
+import { silentLogger } from '../../../src/index.ts'
 import { storeInternals } from '../../../src/store/store-impl.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
 /** Starts a service whose `run` executes any handler in a call. */
 async function serve(options = {}) {
-  const cluster = await startCluster(1)
+  const cluster = await startCluster(1, { logger: silentLogger })
   const [node] = cluster.nodes
   const handlers: ((state) => unknown)[] = []
   const started = deferred()

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { maxPendingWrites, PendingWrites } from '../../../src/store/values/pending-writes.ts'

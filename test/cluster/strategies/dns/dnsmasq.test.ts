@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { type DnsOptions, dns, dnsSrv } from '../../../../src/cluster/strategies/dns.ts'
 import type { FoundNode, PartialAnswer, PullStrategy } from '../../../../src/cluster/strategy.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, test } from 'vitest'
 import { ASK_INTERVAL_MS, Backing } from '../../../../src/engines/embedded/founding/backing.ts'
 import { randomRuns } from '../../../support/random-runs.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import type { CallContext } from '../../../../src/erlang/kernel/rpc/exposed.ts'
 import * as op from '../../../../src/erlang/link/control.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { NO_EXPIRY_MS } from '../../../../../src/store/engine/stored-entry.ts'
 import { toFencingToken } from '../../../../../src/store/engine/version.ts'

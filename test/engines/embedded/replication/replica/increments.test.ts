@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { decode } from '../../../../../src/erlang/term/index.ts'
 import { Scene } from '../scene.ts'
