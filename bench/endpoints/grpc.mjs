@@ -34,7 +34,9 @@ await serveCommands({
     const credentials = certificates
       ? grpc.credentials.createSsl(readCertificates(certificates).ca)
       : grpc.credentials.createInsecure()
-    const client = new Bench(`127.0.0.1:${port}`, credentials, { 'grpc.enable_http_proxy': 0 })
+    // Node.js 26 rejects an IP address as the TLS server name.
+    const options = { 'grpc.enable_http_proxy': 0, 'grpc.ssl_target_name_override': 'localhost' }
+    const client = new Bench(`127.0.0.1:${port}`, credentials, options)
     echo = promisify(/** @type {Function} */ (client.echo)).bind(client)
     list = promisify(/** @type {Function} */ (client.list)).bind(client)
   },

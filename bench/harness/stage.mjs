@@ -38,7 +38,7 @@ export class Stage {
   /** @param {number} timeout of one command to an endpoint, in ms */
   constructor(timeout) {
     this.#timeout = timeout
-    process.once('exit', () => this.#clear())
+    process.once('exit', this.#clear)
   }
 
   /** A node name used once in this run. @param {string} prefix */
@@ -204,7 +204,8 @@ export class Stage {
     return port
   }
 
-  #clear() {
+  #clear = () => {
+    process.off('exit', this.#clear)
     for (const endpoint of this.#endpoints) endpoint.kill()
     for (const server of this.#servers.splice(0)) server.kill('SIGKILL')
     for (const networks of this.#networks) networks.close()
