@@ -89,4 +89,15 @@ describe('a deferred alarm', () => {
     await pass(1000)
     expect(woken).toHaveLength(2)
   })
+
+  it('is retried if its key is rewritten during the wake that deferred it', async () => {
+    const { alarms, pass, woken } = start(Promise.resolve())
+    alarms.changed('a', 1)
+    const wakeEnded = pass(100)
+    alarms.defer('a', Number.POSITIVE_INFINITY)
+    alarms.changed('a', 1)
+    await wakeEnded
+    await pass(100_000)
+    expect(woken).toHaveLength(2)
+  })
 })

@@ -3,9 +3,11 @@ import { once } from 'node:events'
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
+import { deferred } from '../../../src/base/wait.ts'
 import { LeaderImpl } from '../../../src/store/locks/leader.ts'
 import { RoleRequest } from '../../../src/store/locks/role-request.ts'
 import { SingletonImpl, type StartSingleton } from '../../../src/store/locks/singleton.ts'
+import { startCluster } from '../../../src/testing/cluster.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -114,4 +116,23 @@ it('a leader emits a change for each new fencing token, and is not this node if 
   roles.isHeldByNamesake.mockReturnValue(true)
   await leader.close()
   expect([leader.isSelf, stop.mock.calls.length]).toEqual([false, 1])
+})
+
+it("leave() waits for a lock that a singleton's cleanup has requested without awaiting it", async () => {
+  await using cluster = await startCluster(2)
+  const [node, other] = cluster.nodes
+  const held = await other.store().lock('ledger')
+  const round = deferred<string>()
+  const singleton = node.store().singleton('job', () => () => {
+    const locked = node.store().lock('ledger', () => 'ran')
+    locked.then(round.resolve, (error) => round.resolve(error.code))
+  })
+  await expect.poll(() => singleton.isRunning, { timeout: 20_000 }).toBe(true)
+
+  const left = node.leave()
+  // These round trips outlast a `leave()` that does not wait.
+  for (let entry = 0; entry < 200; entry++) await other.store().put('entry', entry)
+  await held.release()
+  await left
+  expect(await round.promise).toBe('ran')
 })
