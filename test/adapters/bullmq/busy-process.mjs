@@ -7,7 +7,9 @@ import { createTsunagiBackend } from '../../../dist/adapters/bullmq/index.js'
 import { silentLogger, startNode } from '../../../dist/index.js'
 
 const { epmd, ...options } = JSON.parse(process.argv[2])
-const connection = await startNode({ ...options, cookie: 'c', epmd: { port: epmd }, logger: silentLogger })
+// In memory, like the test's own nodes. A node with a disk would be the only voter.
+const common = { cookie: 'c', stores: 'memory:', logger: silentLogger }
+const connection = await startNode({ ...options, ...common, epmd: { port: epmd } })
 const queue = new Queue('jobs', { connection }, createTsunagiBackend)
 const print = (line) => writeSync(1, `${line}\n`)
 

@@ -8,7 +8,7 @@ import { Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
 import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
 import { startNodeProcess } from '../../support/child.ts'
-import { openQueue, type QueueNode, QueueNodes, WAIT } from './queue-nodes.ts'
+import { openQueue, type Peer, type QueueNode, QueueNodes, WAIT } from './queue-nodes.ts'
 
 const PROGRAM = fileURLToPath(new URL('busy-process.mjs', import.meta.url))
 const CHILD = 'child@127.0.0.1'
@@ -49,15 +49,25 @@ function openReports(nodes: QueueNodes, { node }: QueueNode) {
   return nodes.track(openQueue('reports', node))
 }
 
+/** Starts two nodes, which have a quorum without the child. */
+async function startMajority(nodes: QueueNodes, peers: readonly Peer[] = []) {
+  const first = await nodes.start('first', peers, { netTickTime })
+  return [first, await nodes.start('second', [first, ...peers], { netTickTime })] as const
+}
+
+const threeVoters = ({ node }: QueueNode) =>
+  expect.poll(() => node.store({ name: 'bullmq' }).status.voters, WAIT).toHaveLength(3)
+
 /** Starts a server and a child, and blocks the child in a job until it has lost its connection. */
 async function blockWorker(nodes: QueueNodes) {
-  const server = await nodes.start('server', [], { netTickTime })
-  const child = await startChild(nodes, [server])
+  const [server, other] = await startMajority(nodes)
+  const child = await startChild(nodes, [server, other])
+  await threeVoters(server)
   await child.run('work')
   const job = await openReports(nodes, server).add('year', { path: child.path })
 
   await child.blocked()
-  await expect.poll(() => server.node.nodes(), WAIT).toEqual([])
+  await expect.poll(() => server.node.nodes(), WAIT).toEqual([other.node.name])
   return { child, job }
 }
 
@@ -92,13 +102,14 @@ describe('a busy queue server', { tags: ['long'], timeout: 120_000 }, () => {
   it('does not erase the jobs that its successor acknowledged', async () => {
     await using nodes = await QueueNodes.create()
     await using child = await startChild(nodes, [])
-    const other = await nodes.start('other', [child], { netTickTime })
+    const [other, third] = await startMajority(nodes, [child])
+    await threeVoters(other)
     await child.run('work')
     const report = await openReports(nodes, other).add('year', { path: child.path })
 
     await child.blocked()
     const orders = await other.queue.addBulk(Array.from({ length: 20 }, () => ({ name: 'order', data: {} })))
-    await expect.poll(() => other.node.nodes(), WAIT).toEqual([])
+    await expect.poll(() => other.node.nodes(), WAIT).toEqual([third.node.name])
     child.unblock()
 
     await expect.poll(() => report.getState(), WAIT).toBe('completed')
@@ -115,8 +126,10 @@ describe('a busy queue server', { tags: ['long'], timeout: 120_000 }, () => {
 
     const node = await nodes.cluster.start('new', { connectTo: [CHILD] })
     const queue = nodes.track(openQueue('jobs', node))
-    await queue.upsertJobScheduler('nightly', { pattern: '0 3 * * *' })
+    const scheduled = queue.upsertJobScheduler('nightly', { pattern: '0 3 * * *' })
+    await expect.poll(() => nodes.cluster.lines('warn', 'store bullmq is not ready'), WAIT).not.toEqual([])
     child.unblock()
+    await scheduled
 
     const state = async () => [await queue.getWaitingCount(), await queue.getJobSchedulersCount()]
     await expect.poll(state, WAIT).toEqual([100, 1])
