@@ -266,13 +266,16 @@ export class FoundingService {
     if (founder.state !== 'unfounded' || unfoundedAt === undefined) return undefined
     if (this.#internals.clock.now() - unfoundedAt < NORMAL_START_MS) return undefined
 
+    // A recovery would refuse too, until the obstacle is gone.
+    if (founder.obstacle !== undefined) return `it cannot be created: ${founder.obstacle}`
+
     // A slow start needs no recovery, and only the candidate knows whether anything blocks it.
     const candidate = backing.activeCandidate
-    if (candidate !== undefined && founder.obstacle === undefined && doubt === undefined) {
+    if (candidate !== undefined && doubt === undefined) {
       return `${candidate} is still creating it. If that takes long, the log of that node says why`
     }
 
-    const cause = founder.obstacle ?? doubt ?? this.#awaited(backing, founder)
+    const cause = doubt ?? this.#awaited(backing, founder)
     return cause && `it cannot be created, because another node may have it: ${cause}. ${RECOVER}`
   }
 

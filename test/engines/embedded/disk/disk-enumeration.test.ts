@@ -125,7 +125,9 @@ class Trial {
     else if (isPermanent && (isRecovering || !isPromoting)) expect(results).not.toContain(true)
 
     if (victim === undefined || !(isPermanent || results.includes(false))) return
-    expect(victim.status.failure).toMatchObject({ code: 'ERR_STORE_DISK' })
+    // A store that could not be founded has had no `failed` event, and fails its calls instead.
+    const failure = victim.status.failure ?? (await this.#stage.finish(victim.ready().catch((error) => error)))
+    expect(failure).toMatchObject({ code: 'ERR_STORE_DISK' })
     expect(this.#stage.cluster.lines('warn', this.#stage.directory(this.#victim))).not.toEqual([])
   }
 

@@ -212,7 +212,7 @@ describe('the problem of a store', () => {
   test.each([
     ['the candidate that the node backs', {}, /^node2@127.0.0.1 is still creating it/],
     ["the node's own doubt rather than its candidate", { members: MEMBERS }, /not connected to node3@127.0.0.1\./],
-    ["the node's own obstacle rather than its candidate", { obstacle: 'process-2 has data' }, /: process-2 has data/],
+    ["the node's own obstacle rather than its candidate", { obstacle: 'process-2 has data' }, /: process-2 has data$/],
   ])('names %s', async (_title, change, problem) => {
     const { nodes, pass } = await start(2)
     ask(nodes[1], nodes[0])

@@ -55,7 +55,8 @@ describe('founding', () => {
     await using cluster = await startCluster(2)
     const first = openFounder(cluster.nodes[0], { obstacle: 'process-2 has data' })
     await isBlocked(openFounder(cluster.nodes[1]), /node1@127.0.0.1 may have the store's data: process-2 has data/)
-    await isBlocked(first, /process-2 has data/)
+    await expect.poll(() => first.problem, SLOW).toBe('it cannot be created: process-2 has data')
+    expect(first.hasFounded).toBe(false)
   })
 
   test('a frozen peer blocks founding until it resumes', async () => {
