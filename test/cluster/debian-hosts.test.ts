@@ -93,7 +93,7 @@ const body = (): void => {
   })
 
   it('let nodes without names reach each other, on one machine and across machines', async () => {
-    const [web1, web2, web3] = createHosts()
+    const [web1, web2, web3] = createHosts('')
     const nodes = [await start(web3, { sname: 'app', listen: { host: '0.0.0.0' } })]
     for (const host of [web1, web1, web2]) nodes.push(await start(host, { connectTo: 'app@web3' }))
     for (const node of nodes) await node.waitForOutput(/^peers 3/)
