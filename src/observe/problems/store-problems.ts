@@ -129,8 +129,9 @@ function meshDetails({ node, store }: StoreOnNode, open: readonly StoreOnNode[])
 
   const isRecoverable = advice?.includes('tsunagi store recover') === true
   const command = isRecoverable && isShellSafe(node.name) ? `tsunagi store recover ${node.name}` : null
+  // A store that cannot be founded is a separate problem, because starting the absent nodes does not help.
+  if (reason.startsWith('it cannot be created:')) return { reason, command, advice: advice ?? 'Check that directory.' }
   if (reason.includes('another node may have it')) {
-    // A store that cannot be founded is a separate problem, because starting the absent nodes does not help.
     const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
     return { reason, command, advice: advice === undefined ? repair : `${repair} ${advice}` }
   }

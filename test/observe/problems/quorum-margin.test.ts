@@ -59,6 +59,14 @@ describe('the margin of a quorum', () => {
   })
 })
 
+it('a directory that keeps a store from being founded is not blamed on other nodes', () => {
+  const cluster = new FakeCluster()
+  const missing = 'it cannot be created: cannot read /data'
+  const stores = [store('rates', '', { role: 'joining', loader: null, missing })]
+  const { problems } = cluster.lasting(() => cluster.report('a@h', [], { stores }))
+  expect(problems).toMatchObject([{ reason: missing, advice: 'Check that directory.', command: null }])
+})
+
 describe('a lost quorum', () => {
   const missing = 'there is no quorum without b@h. If they are gone for good, run `tsunagi store recover NODE`'
   const blocked = (name: string) => store(name, 'xY', { role: 'joining', loader: null, missing })
