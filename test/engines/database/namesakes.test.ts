@@ -34,8 +34,8 @@ for (const kind of [POSTGRES, REDIS]) {
       const first = cluster.nodes[0].store(cluster.store).leader('billing')
       await expect.poll(() => first.isSelf, POLL).toBe(true)
       const second = cluster.nodes[1].store(cluster.store).leader('billing')
-      await expect.poll(() => second.fence, POLL).toBe(first.fence)
-      expect([first.isSelf, second.isSelf]).toEqual([true, false])
+      await expect.poll(() => second.node, POLL).toBe(first.node)
+      expect([first.isSelf, second.isSelf, second.fence]).toEqual([true, false, undefined])
 
       await first.close()
       await expect.poll(() => [first.isSelf, second.isSelf], POLL).toEqual([false, true])
