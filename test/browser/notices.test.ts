@@ -17,9 +17,9 @@ describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () 
     const notice = { kind: 'queue', subject: 'a', message: 'a backlog', advice: 'Raise `concurrency`.' }
     node.conditions.raise({ ...notice, level: 'notice', after: 0, ttl: Number.POSITIVE_INFINITY })
 
-    await using dashboard = await openDashboard(node)
+    await using dashboard = await openDashboard(node, { token: TOKEN })
     await using browser = await launchBrowser()
-    await using viewer = await Viewer.open(browser, dashboard.url)
+    await using viewer = await Viewer.open(browser, dashboard.url, WIDE, TOKEN)
 
     await viewer.goTo('')
     await viewer.main

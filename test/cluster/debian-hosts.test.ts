@@ -54,7 +54,7 @@ async function start(host: NodeOptions, options: StartOptions): Promise<OsProces
     const node = await startNode({ ...${JSON.stringify(options)}, logger: { debug() {}, info() {}, warn, error: warn } })
     console.log('started', node.name, 'on', node.listening.host)
     node.on('nodeup', () => console.log('peers', node.nodes().length))
-    node.store()`
+    node.store().ready({ timeout: Infinity }).then(() => console.log('ready'))`
   const child = startNodeProcess(['--input-type=module', '--eval', program], host)
   onTestFinished(() => child[Symbol.asyncDispose]())
   await child.waitForOutput(/^started/)
@@ -73,6 +73,7 @@ const body = (): void => {
       for (const [i, node] of nodes.entries()) {
         expect(node.output).toContain(`started api@10.84.0.${i + 1} on 10.84.0.${i + 1}`)
         await node.waitForOutput(/^peers 2/)
+        await node.waitForOutput(/^ready/, { timeout: 60_000 })
         expect(node.output.join('\n')).not.toMatch(/127\.0\.1\.1|loopback/)
       }
       for (const host of hosts) {

@@ -31,6 +31,7 @@ it("the recipe for Phoenix creates stores while Phoenix's name does not exist, a
   expect(second.store().peek('cart')).toBe('tea')
   await vi.waitFor(() => expect(second.unreadyReason()).toBeUndefined(), EVENTUALLY)
 
+  vi.unstubAllEnvs()
   const phoenix = await cluster.start('my_app')
   names.zone = { 'A my-app.internal': ['127.0.0.1'] }
   await vi.waitFor(() => expect(first.nodes()).toContain(phoenix.name), EVENTUALLY)

@@ -21,7 +21,7 @@ describe.runIf(process.platform === 'linux').each(['a full disk', 'a closed pipe
 
     it.each([
       ['log lines', `stderrLogger.warn({}, 'lost')`],
-      ['process warnings', `await node.store().delete('key', [1, true, 1n][turn])`],
+      ['process warnings', `node.on('misspelled' + turn, () => {})`],
     ])('a program survives %s', async (_, statement) => {
       const program = `
       import { setImmediate } from 'node:timers/promises'
