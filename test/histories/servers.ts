@@ -181,6 +181,7 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
           const successor = await cluster.replicaOf(migration.source)
           await replace(migration.source)
           await pause()
+          await cluster.deleteDuplicates(store, migration.target, successor)
           await cluster.repair(migration.target)
           await cluster.recover()
           // The crashed primary follows whichever shard claims its last slot, which can be the migration's target.

@@ -148,6 +148,15 @@ export class RedisCluster implements AsyncDisposable {
     else await server[how]()
   }
 
+  /** Deletes the keys of a store that a migration's target has, although their deletion never reached the source's replica. */
+  async deleteDuplicates(store: string, target: RedisServer, owner: RedisServer): Promise<void> {
+    const slot = await this.#slotOf(store)
+    const keysOn = async (server: RedisServer) =>
+      (await server.command('cluster', 'getkeysinslot', slot, '1000')).split('\n').filter(Boolean)
+    const owned = await keysOn(owner)
+    for (const key of await keysOn(target)) if (owned.includes(key)) await target.session('asking', `del ${key}`)
+  }
+
   /** Ends an interrupted migration as `docs/operate/redis-cluster.md` says. @param primary a primary that is up */
   async repair(primary: RedisServer): Promise<void> {
     const flags = ['--cluster-fix-with-unreachable-masters', '--cluster-yes']
@@ -155,7 +164,7 @@ export class RedisCluster implements AsyncDisposable {
     const output = await primary
       .command('--cluster', 'fix', this.addressOf(primary), ...flags)
       .catch(({ stdout }) => stdout)
-    if (!output.includes('Fixing open slot')) throw new Error(output)
+    if (!output.includes('Fixing open slot') || output.includes('Target key exists')) throw new Error(output)
   }
 
   async recover(): Promise<void> {

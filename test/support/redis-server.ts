@@ -61,9 +61,20 @@ export class RedisServer implements AsyncDisposable {
 
   /** Runs a command with `redis-cli`, and returns its output. */
   async command(...words: readonly string[]): Promise<string> {
+    return (await this.#cli(words)).stdout.trim()
+  }
+
+  /** Runs several commands on one connection. */
+  async session(...lines: readonly string[]): Promise<void> {
+    const running = this.#cli([])
+    running.child.stdin?.end(lines.join('\n'))
+    await running
+  }
+
+  #cli(words: readonly string[]) {
     const { within = [] } = this.#options
     const [file, ...args] = [...within, 'redis-cli', '-h', this.address, '-p', `${this.port}`, ...words]
-    return (await promisify(execFile)(file as string, args)).stdout.trim()
+    return promisify(execFile)(file as string, args)
   }
 
   /** Repeats a command until its output matches. */
