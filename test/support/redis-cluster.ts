@@ -256,9 +256,9 @@ interface Member {
   readonly slots: readonly string[]
 }
 
-/** Reads the reply to `CLUSTER NODES`. */
+/** Reads the reply to `CLUSTER NODES`, without the open slots, which a server lists only for itself. */
 function parseNodes(reply: string): Member[] {
-  const lines = reply.split('\n').toSorted()
+  const lines = reply.replaceAll(/ \[.*/g, '').split('\n').toSorted()
   return lines
     .map((line) => line.trim().split(' '))
     .map(([id = '', , , primaryId = '', , , , , ...slots]) => ({ id, primaryId, slots }))
