@@ -17,16 +17,21 @@ import {
   type EncodedSession,
   encodeSession,
   isSameCookie,
+  type MarkedCookie,
+  markOf,
+  originMark,
   renewed,
 } from './session-format.ts'
 
 export type { ConsistentStoreOptions } from './ordered-access.ts'
 
 const require = createRequire(import.meta.url)
-const { Session, Store: SessionStore } = requireOptional<typeof import('express-session')>(
-  'express-session',
-  'tsunagi/express-session',
-  () => require('express-session'),
+const {
+  Cookie,
+  Session,
+  Store: SessionStore,
+} = requireOptional<typeof import('express-session')>('express-session', 'tsunagi/express-session', () =>
+  require('express-session'),
 )
 
 /** The lifetime of a session whose cookie has no expiry, as in connect-redis. */
@@ -45,9 +50,24 @@ interface Baseline {
 
 /** Where a session object was last loaded from or saved to. */
 interface Origin {
-  readonly key: string
-  readonly version: Version
+  /** See {@link originMark}. */
+  readonly mark: string
+  /** Unknown for a copy, of which only the mark is left. */
+  readonly sessions?: Store
+  readonly version?: Version
 }
+
+/** Shared by all adapters, because the mark does not tell the stores of two clusters apart. */
+const origins = new WeakMap<object, Origin>()
+
+/** The prototype of a marked `Cookie`, whose own `toJSON` lists only the attributes that it knows. */
+const MARKED_COOKIE: object = Object.create(Cookie.prototype, {
+  toJSON: {
+    value(this: MarkedCookie & { readonly data: object }): object {
+      return { ...this.data, storedAs: this.storedAs }
+    },
+  },
+})
 
 /**
  * An express-session store that all nodes share. By default, a request sees every login and logout that was
@@ -66,8 +86,6 @@ export class TsunagiSessionStore extends SessionStore {
   /** The entry behind each result of `get`, until express-session turns that result into `request.session`. */
   readonly #results = new WeakMap<object, SessionEntry>()
   readonly #baselines = new WeakMap<object, Baseline>()
-  /** By session object, and by each cookie that this store or express-session has made, because a copy shares that cookie. */
-  readonly #origins = new WeakMap<object, Origin>()
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -92,7 +110,7 @@ export class TsunagiSessionStore extends SessionStore {
 
       const session = decodeSession(entry)
       this.#results.set(session, entry)
-      this.#setOrigin(session, { key, version: entry.version }, true)
+      setOrigin(session, { mark: originMark(sessions, key), sessions, version: entry.version }, true)
       return session
     })
   }
@@ -102,12 +120,12 @@ export class TsunagiSessionStore extends SessionStore {
     const session = super.createSession(request, data)
     const entry = this.#results.get(data)
     if (entry !== undefined) this.#baselines.set(session, { entry, cookie: cookieSettings(session) })
-    const origin = this.#origins.get(data)
-    if (origin !== undefined) this.#setOrigin(session, origin, true)
+    const origin = origins.get(data) ?? markOf(data)
+    if (origin !== undefined) setOrigin(session, origin, true)
     return session
   }
 
-  /** Saves a session. Nothing is written if this object, or the one that it is a shallow copy of, belongs to a session that has ended. */
+  /** Saves a session. Nothing is written if this object, or the one that it is a copy of, belongs to a session that has ended. */
   override set(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
     const loaded = this.#baselines.get(session)?.entry
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
@@ -119,13 +137,15 @@ export class TsunagiSessionStore extends SessionStore {
     return this.#run(done, async (sessions) => {
       const key = storeKey(id)
       const next = encoded()
+      const mark = originMark(sessions, key)
       const remember = (version: Version | undefined): void => {
-        if (version !== undefined) this.#setOrigin(session, { key, version }, session instanceof Session)
+        const hasOwnCookie = session instanceof Session && session.cookie instanceof Cookie
+        if (version !== undefined) setOrigin(session, { mark, sessions, version }, hasOwnCookie)
       }
       // A session that express-session has constructed is no copy, even if it was given the cookie of its predecessor.
       const isOriginal = session instanceof Session && Object.hasOwn(session, 'req')
-      const origin = this.#origins.get(session) ?? (isOriginal ? undefined : this.#origins.get(session?.cookie))
-      if (origin?.key !== key || next.lifetimeMs <= 0) {
+      const origin: Origin | undefined = origins.get(session) ?? (isOriginal ? undefined : markOf(session))
+      if (origin?.mark !== mark || (origin.sessions ?? sessions) !== sessions || next.lifetimeMs <= 0) {
         return remember(await this.#access.write(key, () => write(sessions, key, next)))
       }
 
@@ -236,13 +256,6 @@ export class TsunagiSessionStore extends SessionStore {
     return this.#scan(done, async (sessions) => void (await sessions.clear()))
   }
 
-  /** @param hasOwnCookie false if the application made the cookie, which unrelated sessions may then share */
-  #setOrigin(session: SessionData, origin: Origin, hasOwnCookie: boolean): void {
-    for (const object of hasOwnCookie ? [session, session.cookie] : [session]) {
-      if (new Object(object) === object) this.#origins.set(object, origin)
-    }
-  }
-
   #scan<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {
     return this.#run(done, async (sessions) => {
       await this.#access.beforeScan(sessions)
@@ -262,6 +275,14 @@ export class TsunagiSessionStore extends SessionStore {
     const opened = await this.#open().catch(() => undefined)
     opened?.node.logger.warn({ err }, `express-session: a call without a callback failed: ${errorMessage(err)}`)
   }
+}
+
+/** @param hasOwnCookie false if the application made the cookie, which unrelated sessions may then share */
+function setOrigin(session: SessionData, origin: Origin, hasOwnCookie: boolean): void {
+  if (new Object(session) === session) origins.set(session, origin)
+  if (!hasOwnCookie || new Object(session.cookie) !== session.cookie) return
+  Reflect.set(session.cookie, 'storedAs', origin.mark)
+  if (Object.getPrototypeOf(session.cookie) === Cookie.prototype) Reflect.setPrototypeOf(session.cookie, MARKED_COOKIE)
 }
 
 /** Runs `compute` now. The returned function returns its result, or throws its error. */
@@ -306,10 +327,10 @@ async function overwrite(
   sessions: Store,
   key: string,
   next: EncodedSession,
-  known: Version,
+  known: Version | undefined,
 ): Promise<Version | undefined> {
   try {
-    return await write(sessions, key, next, known)
+    if (known !== undefined) return await write(sessions, key, next, known)
   } catch (error) {
     if (!isConflict(error)) throw error
   }

@@ -1,5 +1,6 @@
 // A session is stored as JSON without `cookie.expires`, which follows from the expiry of its entry. That way, a request
 // that only uses a session does not change the stored string.
+import { hash } from 'node:crypto'
 import type { SessionData } from 'express-session'
 import type { StoreEntry } from '../store/index.ts'
 import { toApplicationTime } from './expiry.ts'
@@ -22,6 +23,24 @@ export interface EncodedSession {
 
 const EXPIRED: EncodedSession = { text: '', lifetimeMs: 0, graceMs: 0 }
 
+/** The cookie of a session that has been stored. The mark itself is never stored, and never sent to the browser. */
+export interface MarkedCookie {
+  readonly storedAs?: unknown
+}
+
+/**
+ * Names the place of a stored session. Even a deep copy keeps this mark, which tells it from a new session. It is a hash,
+ * because applications log sessions and send them to scripts, and the key is a secret.
+ */
+export function originMark({ name }: { readonly name: string }, key: string): string {
+  return hash('sha256', `${name}\0${key}`, 'base64url').slice(0, 16)
+}
+
+export function markOf(session: SessionData | undefined): { readonly mark: string } | undefined {
+  const mark = (session?.cookie as MarkedCookie | undefined)?.storedAs
+  return typeof mark === 'string' ? { mark } : undefined
+}
+
 /** @throws TypeError if JSON cannot represent the session */
 export function encodeSession(session: SessionData, defaultLifetimeMs: number): EncodedSession {
   const expires = session.cookie?.expires
@@ -35,9 +54,8 @@ export function encodeSession(session: SessionData, defaultLifetimeMs: number): 
   const { cookie, ...data }: SessionData = JSON.parse(JSON.stringify(session))
   // `@fastify/session` would turn a fixed expiry date into a rolling one if the cookie had a maximum age.
   const hasFixedExpiry = cookie?.originalMaxAge === null && 'originalExpires' in cookie
-  const settings = hasFixedExpiry
-    ? cookie
-    : cookie && { ...cookie, originalMaxAge, expires: expires ? undefined : cookie.expires }
+  const lifetime = hasFixedExpiry ? {} : { originalMaxAge, expires: expires ? undefined : cookie?.expires }
+  const settings = cookie && { ...cookie, ...lifetime, storedAs: undefined }
   const text = JSON.stringify({ cookie: settings, ...data })
   return { text, lifetimeMs, graceMs: graceFor(originalMaxAge ?? defaultLifetimeMs) }
 }
@@ -63,12 +81,14 @@ export function cookieSettings({ cookie }: SessionData): CookieSettings {
   return JSON.parse(JSON.stringify(cookie))
 }
 
-/** Whether two cookies are equal apart from their expiry time. */
+/** Whether two cookies are equal apart from their expiry time and their mark. */
 export function isSameCookie(a: CookieSettings, b: CookieSettings): boolean {
   return Object.keys({ ...a, ...b }).every((name) => {
     const [first, second] = [a[name], b[name]]
     const canDrift = name === 'originalMaxAge' && typeof first === 'number' && typeof second === 'number'
-    return canDrift ? Math.abs(first - second) < MAX_AGE_DRIFT_MS : name === 'expires' || first === second
+    return canDrift
+      ? Math.abs(first - second) < MAX_AGE_DRIFT_MS
+      : name === 'expires' || name === 'storedAs' || first === second
   })
 }
 

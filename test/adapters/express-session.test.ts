@@ -243,7 +243,7 @@ it('saves a Fastify session only while its generation is stored, and keeps a fix
   expect(await save('id', 'first')).toBe('ENOENT')
   await store.set('id', { cookie })
   expect(await Promise.all([save('id', 'first'), save('id', 'second')])).toEqual([undefined, 'ENOENT'])
-  expect((await store.get('id'))?.cookie).toEqual(JSON.parse(JSON.stringify(cookie)))
+  expect((await store.get('id'))?.cookie).toMatchObject(JSON.parse(JSON.stringify(cookie)))
 })
 
 describe.each([false, true])('a slow request that saves its session (resave: %s)', (resave) => {
@@ -294,6 +294,54 @@ it("does not revive a destroyed session through a copy, and does not mistake an 
   expect(await store.get('id')).toBeNull()
   await store.set('id', { cookie, user: 'Grace' })
   expect(await store.get('id')).toMatchObject({ user: 'Grace' })
+})
+
+/** Like lodash's `cloneDeep`, this keeps prototypes, and copies only enumerable properties. */
+function cloneDeep(value) {
+  if (typeof value !== 'object' || value === null || value instanceof Date) return value
+  const entries = Object.entries(value).map(([key, item]) => [key, cloneDeep(item)])
+  return Object.assign(Object.create(Object.getPrototypeOf(value)), Object.fromEntries(entries))
+}
+
+describe.each([
+  ['cloneDeep', cloneDeep],
+  ['structuredClone', structuredClone],
+  ['JSON', (value) => JSON.parse(JSON.stringify(value))],
+  ['cloneDeep and JSON', (value) => JSON.parse(JSON.stringify(cloneDeep(value)))],
+])('a copy of a session by %s', (_, copy) => {
+  it('is saved while the session lasts, and does not revive it on any node', async () => {
+    await using scene = await twoNodes()
+    const [store, other] = [new TsunagiSessionStore(scene.a), new TsunagiSessionStore(scene.b)]
+    const created = new session.Session({}, { cookie: new session.Cookie({ maxAge: HOUR }), user: 'Ada' })
+    await store.set('id', created)
+    const copies = [created, await store.get('id'), store.createSession({}, await store.get('id'))].map((it) =>
+      copy(it),
+    )
+    copies.push(store.createSession({}, copy(await store.get('id'))))
+
+    for (const [visits, each] of copies.entries()) {
+      await other.set('id', Object.assign(copy(each), { visits }))
+      expect(await store.get('id')).toMatchObject({ user: 'Ada', visits })
+    }
+    await store.destroy('id')
+    for (const each of copies) for (const target of [store, other]) await target.set('id', copy(each))
+    await store.set('id', copies[3])
+    expect(await store.get('id')).toBeNull()
+
+    await store.set('rotated', copies[0])
+    expect(await store.get('rotated')).toMatchObject({ user: 'Ada' })
+  })
+})
+
+it('copies a session to another cluster, or to another store', async () => {
+  await using from = await open()
+  await using to = await open()
+  await from.sessions.set('id', data(HOUR, { user: 'Ada' }))
+  const renamed = new TsunagiSessionStore(from.a, { name: 'renamed' })
+  await renamed.set('id', structuredClone(await from.sessions.get('id')))
+  await to.sessions.set('id', await from.sessions.get('id'))
+  expect([await renamed.length(), await to.sessions.length()]).toEqual([1, 1])
+  expect(await to.store.get('id')).toBe(await from.store.get('id'))
 })
 
 it('keeps the expiry of a cookie that lasts a century', async () => {

@@ -57,7 +57,8 @@ function summary(session: SessionData | null | undefined): unknown {
   const { cookie, ...content }: SessionData = JSON.parse(JSON.stringify(session))
   const { originalMaxAge } = cookie
   const expires = deliberate('sessionExpires', cookie.expires && 'some time')
-  return { ...content, cookie: { ...cookie, expires, originalMaxAge: originalMaxAge && coarse(originalMaxAge) } }
+  const settings = { ...cookie, storedAs: deliberate('sessionStaysDestroyed', undefined) }
+  return { ...content, cookie: { ...settings, expires, originalMaxAge: originalMaxAge && coarse(originalMaxAge) } }
 }
 
 /** Ends the oldest request as express-session does: it saves a modified session, and touches any other. */
