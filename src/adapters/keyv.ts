@@ -24,9 +24,6 @@ interface KeyvEntry {
 /** Term options that make values round-trip unchanged, regardless of the node's options. */
 const JSON_TERMS = { binaries: 'string', maps: 'object', floats: 'number', keys: 'strings' } as const
 
-/** The separator that Keyv 6 puts between a namespace and a key when several Keyv instances share the adapter. */
-const SEPARATOR = '::'
-
 const MAX_TIMESTAMP_AGE_MS = 86_400_000
 
 /**
@@ -40,18 +37,17 @@ const MAX_TIMESTAMP_AGE_MS = 86_400_000
  * const cache = new Keyv({ store: new KeyvTsunagi(node) })
  */
 export class KeyvTsunagi extends EventEmitter {
-  /** Set by Keyv. Each namespace has its own keys. */
-  declare namespace: string | undefined
   readonly #open: ReturnType<typeof openStore>
   readonly #access: OrderedAccess
   /** The most recently used namespace. */
   #lastNamespace: { readonly name: unknown; readonly values: Values } | undefined
-  /** The namespaces of the Keyv 5 instances that use this adapter. */
-  readonly #keyv5Namespaces = new Set<string | undefined>()
-  /** The number of Keyv 6 instances that use this adapter. */
-  #keyv6Count = 0
-  /** The namespace of the first Keyv 6 instance, saved when a second instance starts to share the adapter. */
-  #firstNamespace: string | undefined
+  #namespace: string | undefined
+  /** What the last assignment to `namespace` has replaced, until `opts` is read. */
+  #replaced: { readonly namespace: string | undefined } | undefined
+  /** The number of Keyv instances that have been given this adapter. */
+  #users = 0
+  #isKeyv5 = false
+  #isKeyv6 = false
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -67,28 +63,45 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   /**
+   * Set by Keyv. Each namespace has its own keys.
+   *
+   * @throws TsunagiError `ERR_UNSUPPORTED` if Keyv instances that share the adapter would have different namespaces
+   */
+  get namespace(): string | undefined {
+    return this.#namespace
+  }
+
+  set namespace(namespace: string | undefined) {
+    this.#replaced = { namespace: this.#namespace }
+    this.#useNamespace(namespace)
+  }
+
+  /**
    * Keyv 5 reads this property when it is given the adapter, and enables iteration only for known dialects. Keyv 6
    * never reads it, so the read also identifies the caller as version 5, which expects a single result from
    * `deleteMany` and expects some errors to be thrown.
    */
   get opts(): { readonly dialect: string } {
-    this.#keyv5Namespaces.add(this.namespace)
+    this.#isKeyv5 = true
+    // Keyv 5 has just set its namespace, and only this read shows that it is a new instance.
+    if (this.#replaced !== undefined) {
+      const wanted = this.#namespace
+      this.#namespace = this.#replaced.namespace
+      this.#replaced = undefined
+      this.#users++
+      this.#useNamespace(wanted)
+    }
     return { dialect: 'redis' }
   }
 
   /**
-   * Keyv 6 reads this property when it is given the adapter. If `expires` is true, Keyv passes expiry timestamps to
-   * `set`, sets `namespace` on the adapter and passes unprefixed keys. Two such instances would be indistinguishable,
-   * so only the first gets `expires: true`. Later instances, which also find no `namespace` on the adapter, prefix each
-   * key with their own namespace.
+   * Keyv 6 reads this property when it is given the adapter. Because `expires` is true, Keyv passes expiry timestamps to
+   * `set`, sets `namespace` on the adapter and passes unprefixed keys.
    */
   get capabilities(): { readonly expires: boolean } {
-    const expires = this.#keyv6Count++ === 0
-    if (!expires) {
-      this.#firstNamespace = this.namespace ?? this.#firstNamespace
-      Reflect.deleteProperty(this, 'namespace')
-    }
-    return { expires }
+    this.#isKeyv6 = true
+    this.#users++
+    return { expires: true }
   }
 
   /** @param options `raw` also returns the expiry time, which cache-manager needs when it uses the adapter directly */
@@ -156,22 +169,17 @@ export class KeyvTsunagi extends EventEmitter {
 
   /** Deletes all keys in the current namespace or, if no namespace is set, the keys outside any namespace. */
   async clear(): Promise<void> {
-    const namespace = this.#defaultNamespace
+    const namespace = this.#namespace
     await this.#attempt('write', 0, async () => {
-      this.#rejectIfShared('clear()')
       const { store } = await this.#open()
       await this.#access.beforeScan(store)
       return await this.#inNamespace(store, namespace).clear()
     })
   }
 
-  /** @param namespace passed by Keyv 5, and by Keyv 6 instances that share the adapter */
-  async *iterator(namespace?: string): AsyncGenerator<[string, unknown], void> {
-    const isPrefix = namespace !== undefined && !this.#isKeyv5
-    const name = isPrefix ? namespace : this.#defaultNamespace
-
+  async *iterator(_namespace?: string): AsyncGenerator<[string, unknown], void> {
+    const name = this.#namespace
     const values = await this.#attempt('getMany', undefined, async () => {
-      this.#rejectIfShared('iterator()')
       const { store } = await this.#open()
       await this.#access.beforeScan(store)
       return this.#inNamespace(store, name)
@@ -183,44 +191,34 @@ export class KeyvTsunagi extends EventEmitter {
       const next = await this.#attempt('getMany', undefined, () => entries.next())
       if (next === undefined || next.done === true) return
       const [key, { value }] = next.value
-      yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, this.#forCaller(value)]
+      yield [key, this.#forCaller(value)]
     }
   }
 
   /** Does nothing: the store belongs to the node, and closes with it. */
   async disconnect(): Promise<void> {}
 
-  /** Keyv 5 instances overwrite each other's `namespace` on the adapter, so it cannot tell which of them is calling. */
-  #rejectIfShared(method: string): void {
-    if (this.#keyv5Namespaces.size <= 1) return
-    const problem = `${method} cannot tell the caches ${[...this.#keyv5Namespaces].join(', ')} apart`
-    throw new TsunagiError(
-      'ERR_UNSUPPORTED',
-      `${problem}, because they share one KeyvTsunagi. Give each its own adapter`,
-    )
+  /** A call does not say which Keyv has made it, so all instances that share the adapter must have one namespace. */
+  #useNamespace(namespace: string | undefined): void {
+    if (this.#users > 1 && namespace !== this.#namespace) {
+      const problem = `Keyv instances with the namespaces ${this.#namespace} and ${namespace} cannot share one KeyvTsunagi`
+      throw new TsunagiError('ERR_UNSUPPORTED', `${problem}. Give each its own adapter`)
+    }
+    this.#namespace = namespace
   }
 
   /**
-   * Keyv 5 passes durations, and the first Keyv 6 passes timestamps. Other callers, such as cache-manager, cannot be
-   * identified. From them, a time long past is a duration of decades.
+   * Keyv 5 passes durations, and Keyv 6 passes timestamps. Other callers, such as cache-manager, cannot be identified.
+   * From them, a time long past is a duration of decades.
    */
   #isTimestamp(time: number): boolean {
-    if (time < MIN_TIMESTAMP_MS || (this.#isKeyv5 && this.#keyv6Count === 0)) return false
-    return this.#keyv6Count === 1 || time > Date.now() - MAX_TIMESTAMP_AGE_MS
-  }
-
-  get #isKeyv5(): boolean {
-    return this.#keyv5Namespaces.size > 0
-  }
-
-  /** The namespace of keys without a prefix. */
-  get #defaultNamespace(): string | undefined {
-    return this.namespace ?? this.#firstNamespace
+    if (time < MIN_TIMESTAMP_MS) return false
+    return this.#isKeyv6 || (!this.#isKeyv5 && time > Date.now() - MAX_TIMESTAMP_AGE_MS)
   }
 
   /** A Keyv deserializes values itself. Other callers, such as cache-manager, expect the same from the adapter. */
   #forCaller(stored: unknown): unknown {
-    return this.#isKeyv5 || this.#keyv6Count > 0 ? stored : deserialize(stored)
+    return this.#users > 0 ? stored : deserialize(stored)
   }
 
   #inNamespace(store: Store, name: string | undefined): Values {
@@ -233,16 +231,13 @@ export class KeyvTsunagi extends EventEmitter {
   /** Reads or writes a key once this node is ready. The namespace is resolved first, because Keyv can change it. */
   async #withKey<T>(
     kind: 'read' | 'write',
-    given: unknown,
+    key: unknown,
     work: (values: Values, key: string) => Promise<T>,
   ): Promise<T> {
-    const key = text(given)
-    const end = this.#keyv6Count > 1 ? key.indexOf(SEPARATOR) : -1
-    const name = end > 0 ? key.slice(0, end) : this.#defaultNamespace
-
+    const name = this.#namespace
     const { store } = await this.#open()
     const values = this.#inNamespace(store, name)
-    const storedKey = storeKey(end > 0 ? key.slice(end + SEPARATOR.length) : key, name ? text(name) : '')
+    const storedKey = storeKey(key, name ? text(name) : '')
     const run = (): Promise<T> => work(values, storedKey)
     return await (kind === 'read' ? this.#access.read(store, storedKey, run) : this.#access.write(storedKey, run))
   }

@@ -114,29 +114,32 @@ describe.each(versions)('Keyv $version', ({ version, create }) => {
   })
 })
 
-it('serves several Keyv instances with separate namespaces', async () => {
-  await using cluster = await Cluster.create()
-  const a = await cluster.start('a')
-  const b = await cluster.start('b', { connectTo: [a.name] })
-  const store = new KeyvTsunagi(a)
-  const caches = ['users', 'orders', 'carts'].map((namespace) => new Keyv({ store, namespace })) as [Keyv, Keyv, Keyv]
-  const [users, orders, carts] = caches
-  await Promise.all(caches.map((cache) => cache.set('1', cache.namespace, 60_000)))
-  await orders.set('2', 'second')
-  expect(await Promise.all(caches.map((cache) => cache.get('1')))).toEqual(['users', 'orders', 'carts'])
-  const found: unknown[] = []
-  for await (const entry of orders.iterator()) found.push(entry)
-  expect(found.sort()).toEqual([
-    ['1', 'orders'],
-    ['2', 'second'],
-  ])
-  // A cache with a dedicated adapter sees the same values.
-  const elsewhere = new Keyv({ store: new KeyvTsunagi(b), namespace: 'orders' })
-  expect(await elsewhere.get('1')).toBe('orders')
-  await orders.clear()
-  expect([await users.get('1'), await orders.get('1'), await carts.get('1')]).toEqual(['users', undefined, 'carts'])
-  await users.clear()
-  expect([await users.get('1'), await carts.get('1')]).toEqual([undefined, 'carts'])
+describe.each(versions)('instances of Keyv $version that share an adapter', ({ create }) => {
+  const REFUSED = 'Give each its own adapter'
+
+  it.each(['users', undefined])('cannot add a namespace beside %s, which keeps its keys', async (namespace) => {
+    await using cluster = await Cluster.create()
+    const store = new KeyvTsunagi(await cluster.start('a'))
+    const users = create({ store, namespace })
+    await users.set('2001:db8::1', 'Ada')
+    expect(() => create({ store, namespace: 'orders' })).toThrow(REFUSED)
+    expect(await users.get('2001:db8::1')).toBe('Ada')
+  })
+
+  it('can have the same namespace, which then cannot change', async () => {
+    await using cluster = await Cluster.create()
+    const store = new KeyvTsunagi(await cluster.start('a'))
+    const first = create({ store })
+    first.namespace = 'users'
+    await first.set('2001:db8::1', 'Ada')
+    const second = create({ store, namespace: 'users', ttl: 60_000 })
+    await second.set('2', 'Grace')
+    expect([await second.get('2001:db8::1'), await first.get('2')]).toEqual(['Ada', 'Grace'])
+
+    await second.clear()
+    expect(await first.getMany(['2001:db8::1', '2'])).toEqual([undefined, undefined])
+    expect(() => Object.assign(second, { namespace: 'orders' })).toThrow(REFUSED)
+  })
 })
 
 it('lets Keyv 5 throw errors if throwOnErrors is set', async () => {
@@ -161,22 +164,6 @@ it('lets Keyv 5 throw errors if throwOnErrors is set', async () => {
     false,
   ])
   expect(errors).toMatchObject(new Array(6).fill(closed))
-})
-
-it('refuses to clear or list a Keyv 5 cache that shares its adapter with another', async () => {
-  await using cluster = await Cluster.create()
-  const store = new KeyvTsunagi(await cluster.start('a'))
-  const [users, orders] = ['users', 'orders'].map((namespace) => new Keyv5({ store, namespace })) as [Keyv5, Keyv5]
-  await users.set('1', 'Ada')
-  await orders.set('1', 'tea')
-  expect([await users.get('1'), await orders.get('1')]).toEqual(['Ada', 'tea'])
-
-  const errors: unknown[] = []
-  users.on('error', (error) => errors.push(error))
-  await users.clear()
-  for await (const entry of users.iterator?.(undefined) ?? []) expect.unreachable(String(entry))
-  expect(errors).toMatchObject(new Array(2).fill({ message: expect.stringContaining('its own adapter') }))
-  expect([await users.get('1'), await orders.get('1')]).toEqual(['Ada', 'tea'])
 })
 
 it('delays the first read until initial discovery has completed', async () => {
