@@ -16,10 +16,11 @@ export function rejectIterable(object: object): void {
     throw new EncodeError('an iterable object would lose its items (convert it to an array)')
 }
 
-/** An instance of a subclass is sent as its built-in, which has no place for fields. @throws EncodeError */
+/** A built-in has no place for fields, and an instance of a subclass is sent as its built-in. @throws EncodeError */
 export function rejectSubclassFields(value: object): void {
   const prototype = Object.getPrototypeOf(value)
-  if (prototype === Buffer.prototype || prototype === Map.prototype || prototype === null || isTermObject(value)) return
+  if (prototype === Map.prototype || prototype === Set.prototype) return rejectNamedProperty(value)
+  if (prototype === Buffer.prototype || prototype === null || isTermObject(value)) return
 
   // Comparing names also recognizes the built-ins of another realm.
   const name = prototype.constructor?.name
@@ -28,6 +29,17 @@ export function rejectSubclassFields(value: object): void {
   throw new EncodeError(
     `a subclass of ${builtIn} (${name || 'anonymous'}) would lose its fields (convert it to plain data, or register its class in \`types\`)`,
   )
+}
+
+/** Such a property is usually meant as an entry, as in `scores[name] = 1`. */
+function rejectNamedProperty(collection: object): void {
+  // Unlike `Object.keys`, the loop allocates nothing.
+  for (const name in collection) {
+    if (!Object.hasOwn(collection, name)) continue
+    throw new EncodeError(
+      `a Map or a Set would lose its property ${JSON.stringify(name)} (call set() or add() instead)`,
+    )
+  }
 }
 
 /** Errors are not listed, because they leave out their fields on purpose. */

@@ -9,6 +9,7 @@ import { exact } from './exact.ts'
 import { Pid, Reference } from './identifiers.ts'
 import { UnmarkedMaps } from './js-values.ts'
 import { copyLabel, noteFields } from './labeled-maps.ts'
+import { rejectSubclassFields } from './lost-data.ts'
 import { ExternalFun, Float, Fun, ImproperList, type Term, type TermOptions } from './term.ts'
 import { type TypeRegistry, typesOf } from './type-registry.ts'
 import { fromTemplate, MAX_DEPTH, ObjectTemplate, type Template, toTemplate } from './value-template.ts'
@@ -38,6 +39,7 @@ export function messageTemplate(message: Term, terms: TermOptions): Template {
     }
     if (prototype === Map.prototype) {
       const map = part as Map<Term, Term>
+      rejectSubclassFields(map)
       return mapTemplate(map, nested([...map], depth))
     }
     if (prototype === ImproperList.prototype) {

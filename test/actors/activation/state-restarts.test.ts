@@ -73,7 +73,7 @@ describe.each([
     ['is in an assigned state', (actor) => (actor.state = { players: Object.assign(create(), { ada: 7 }) })],
   ])('fails its turn, and is undone, if it %s', async (_, change) => {
     await using actor = await host({ players: create() })
-    await expect(actor.run(change)).rejects.toThrow('this.state.players.ada')
+    await expect(actor.run((it) => void change(it))).rejects.toThrow('this.state.players.ada')
     expect(await actor.run(({ state }) => 'ada' in state.players)).toBe(false)
   })
 })

@@ -72,6 +72,21 @@ it.each<[new (...args: never[]) => object, unknown[]]>([
   expect(() => encode({ rows: [value] })).toThrow(expect.objectContaining({ ...REJECTED, path: '.rows[0]' }))
 })
 
+it.each([Map, Set])('rejects a %o with a named property in stores, services and local messages', async (BuiltIn) => {
+  await using cluster = await startCluster(1, { logger: silentLogger })
+  const [node] = cluster.nodes
+  const value = Object.assign(new BuiltIn(), { ada: 1 })
+  await expect(node.store().put('key', value)).rejects.toMatchObject(REJECTED)
+
+  const { pid } = await node.start({ handleCall: (request) => request })
+  await expect(node.call(pid, value)).rejects.toMatchObject(REJECTED)
+
+  node.store().service('scores', () => ({
+    handleCall: (_, { state }) => void Object.assign(state.set('all', new BuiltIn()).get('all'), { ada: 1 }),
+  }))
+  await expect(node.service('scores').call(0)).rejects.toThrow('would lose its')
+})
+
 it('does not take the built-ins of another realm for subclasses', () => {
   expect(decode(encode(runInNewContext('/(a)/.exec("a")')))).toEqual(['a', 'a'])
 })
