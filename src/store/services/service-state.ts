@@ -153,7 +153,10 @@ export class ServiceStateImpl implements ServiceState {
     if (typeof value !== 'object' || value === null) return value
     const call = this.#reader
     if (call === undefined) this.#draft.strays.add(key, value, this.#terms)
-    else this.#lentTo(call).add(key, value)
+    else {
+      this.#draft.strays.checkKey(key)
+      this.#lentTo(call).add(key, value)
+    }
     return value
   }
 

@@ -5,6 +5,8 @@ import type { Transaction } from './transaction.ts'
 
 /** Beyond this size, the copies are checked early, so that a timer cannot fill the memory while a handler waits. */
 const MAX_WATCHED_BYTES = 16 * 1024 * 1024
+/** Copies stay watched for the calls that are still running, until repeated checks have compared this much. */
+const MAX_CHECKED_BYTES = 64 * 1024
 /** The approximate memory that watching a copy takes, besides its encoding. */
 const COPY_OVERHEAD_BYTES = 256
 
@@ -25,6 +27,7 @@ export class StrayCopies {
   readonly #running: ReadonlySet<Transaction>
   readonly #copies = new Map<string, Copy[]>()
   #bytes = 0
+  #checkedBytes = 0
 
   constructor(running: ReadonlySet<Transaction>) {
     this.#running = running
@@ -46,17 +49,24 @@ export class StrayCopies {
     if (this.#bytes > 0) this.#copies.delete(key)
   }
 
-  /** Gives the running calls their `failure` if a copy has been edited. Each copy is checked only once. */
+  /** Must be called when a call reads a key. It would miss an edit, and its `set` would then hide the loss. */
+  checkKey(key: string): void {
+    if (this.#bytes > 0 && this.#copies.has(key)) this.check()
+  }
+
+  /** Gives the running calls their `failure` if a copy has been edited. */
   check(): void {
     if (this.#bytes === 0) return
     const [key] = [...this.#copies].find(([, copies]) => copies.some(isEdited)) ?? []
-    this.clear()
+    this.#checkedBytes += this.#bytes
+    if (key !== undefined || this.#checkedBytes > MAX_CHECKED_BYTES) this.clear()
     if (key !== undefined) for (const call of this.#running) call.failure ??= strayEdit(key)
   }
 
   clear(): void {
     if (this.#bytes > 0) this.#copies.clear()
     this.#bytes = 0
+    this.#checkedBytes = 0
   }
 }
 

@@ -218,6 +218,20 @@ describe.each([false, true])('with longPolls: %s, code in another async context'
     expect(await service.run(async (state) => [state.get('cart').items, state.has('count')])).toEqual([['tea'], false])
   })
 
+  it('fails the waiting call if that then overwrites the edit with what it has read', async () => {
+    await using service = await serve({ longPolls })
+    const [started, done] = [deferred(), deferred()]
+    const call = service.run(async (state) => {
+      started.resolve()
+      await done.promise
+      state.set('cart', { ...state.get('cart'), isPaid: true })
+    })
+    await started.promise
+    service.shared.get('cart').items.push('cake')
+    done.resolve()
+    await expect(call).rejects.toThrow('state.set("cart", value)')
+  })
+
   it('can read objects, and set the ones that it edits', async () => {
     await using service = await serve({ longPolls })
     await whileHandlerWaits(service, (shared) => {
@@ -255,6 +269,22 @@ describe('a long poll', () => {
       ['tea', 'cake'],
       ['tea', 'cake'],
     ])
+  })
+
+  it("fails if it edits the shared state's object after another call has ended", async () => {
+    await using service = await serve({ longPolls: true })
+    const [started, gate] = [deferred(), deferred()]
+    const editor = service.run(async () => {
+      await setImmediate()
+      const cart = service.shared.get('cart')
+      started.resolve()
+      await gate.promise
+      cart.items.push('cake')
+    })
+    await started.promise
+    await service.run(async () => {})
+    gate.resolve()
+    await expect(editor).rejects.toThrow('state.set("cart", value)')
   })
 
   it('cannot miss the edit of an object that was read before it, because that edit fails', async () => {
