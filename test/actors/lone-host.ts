@@ -51,11 +51,12 @@ export interface Setup extends Partial<ClassSettings>, Hooks {
   /** The other hosts that may define a task. */
   readonly peers?: readonly string[]
   readonly isLastHost?: boolean
+  readonly initialState?: (id: string) => object
 }
 
-function defineRoom(hooks: Hooks) {
+function defineRoom(hooks: Hooks & Pick<Setup, 'initialState'>) {
   return class Room extends ConnectedActor {
-    override state = { text: '', items: [] }
+    override state = hooks.initialState?.(this.id) ?? { text: '', items: [] }
 
     run(body: Body): unknown {
       return body(this as never)

@@ -1,4 +1,5 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
@@ -12,7 +13,7 @@ import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/sna
 import type { HostedActor } from '../runtime/hosted-class.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
-import { originTurn } from '../runtime/turn.ts'
+import { isFromFailedTurn, originTurn } from '../runtime/turn.ts'
 import type { HostedContext } from './hosted-context.ts'
 
 const NO_STATE = snapshotState(undefined)
@@ -35,8 +36,10 @@ export class ActorState {
   #snapshot: EncodedTerm
   /** The result of {@link ActorState.encode}, until its turn has been kept or rolled back. */
   #next: { readonly graph: ObjectGraph; readonly snapshot: EncodedTerm } | undefined
-  /** A migration counts as a change of the first turn, so that its result is committed. Added defaults do not. */
-  #isMigrated = false
+  /** A migration counts as a change of the first turn, so that its result is committed. So do defaults that may vary. */
+  #mustStore = false
+  /** Whether any part of the loaded state came from the initial one. */
+  #hasDefaults: boolean
   /** Code outside a turn had changed the state before the running turn, so a `readOnly` method is not blamed for it. */
   #hadPendingChange = false
   /**
@@ -44,9 +47,9 @@ export class ActorState {
    * next start can tell a removed field from one that a newer class adds.
    */
   #defaultFields: readonly string[] = []
-  /** The state's objects just before code from a failed turn used the state, while another turn was running. */
-  #beforeLateCode: ObjectGraph | undefined
-  /** Such code has changed the state, so the running turn must fail rather than commit that change. */
+  /** The objects of the state, or of connections' data, just before code from a failed turn used them during another turn. */
+  #beforeLateCode: Map<OwnedValue, ObjectGraph> | undefined
+  /** Such code has changed them, so the running turn must fail rather than commit that change. */
   #hasLateChange = false
   readonly #activation: StateOwner
   readonly #state: OwnedValue
@@ -57,6 +60,7 @@ export class ActorState {
 
     const stored = activation.record.state
     const initial = actor.state
+    this.#hasDefaults = stored === undefined
     // Adding defaults to a stored state would run a getter, and keep its result.
     rejectUnstorable(ObjectGraph.of(initial, this.#types), 'this.state')
     if (stored === undefined) activation.context.connections?.linkData(undefined)
@@ -66,7 +70,13 @@ export class ActorState {
     state.watchInitial(initial)
     this.#state = state
     this.#snapshot = stored ?? NO_STATE
-    if (!this.#isMigrated) this.#snapshot = this.#takeSnapshot(state.scan())
+    if (!this.#mustStore) {
+      const snapshot = this.#takeSnapshot(state.scan())
+      const { context, host, type } = activation
+      const now = host.environment.clock.now()
+      this.#mustStore = this.#hasDefaults && type.initialStates.mayVary(initial, context.id, now, this.#types)
+      if (!this.#mustStore) this.#snapshot = snapshot
+    }
 
     // A field initializer defines its property, so it would hide an accessor of the base class.
     Object.defineProperty(actor, 'state', {
@@ -121,12 +131,13 @@ export class ActorState {
     if (isPlainObject(decoded) && isPlainObject(initial) && !isPlainObject(migrated)) {
       throw new OptionError(`migrate.${type.name}`, migrated, 'a synchronous function that returns the new state')
     }
-    this.#isMigrated =
+    this.#mustStore =
       type.migrate !== undefined && this.#takeSnapshot(ObjectGraph.of(migrated, this.#types), stored) !== stored
 
     if (!isPlainObject(migrated) || !isPlainObject(initial)) return migrated
     const defaults = copyValue(initial, this.#types) as Record<string, unknown>
     for (const name of this.#defaultFields) delete defaults[name]
+    this.#hasDefaults = Object.keys(defaults).some((name) => !Object.hasOwn(migrated, name))
     return { ...defaults, ...migrated }
   }
 
@@ -139,19 +150,24 @@ export class ActorState {
   /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
   #noteAccess(): void {
     this.wasUsed = true
+    const { lifetime } = this.#activation.context
+    const stream = lifetime && originTurn()?.stream
+    if (stream !== undefined) lifetime?.stateUsedBy(stream)
+    this.watchLateCode(this.#state)
+  }
+
+  /** Called whenever the actor's code uses the state or a connection's data. */
+  watchLateCode(value: OwnedValue): void {
     const { address, context, runner } = this.#activation
     if (context.lifetime === undefined && !this.hasFailedAsyncTurn) return
-    const turn = originTurn()
-    if (turn?.stream !== undefined) context.lifetime?.stateUsedBy(turn.stream)
 
     // Late code may only be reading, and throwing in a timer would crash the process. So the state is compared as soon as
     // that code has yielded. Its change is not simply undone, because a shared queue can run the callback of the running
     // turn in the async context of a failed one.
-    if (turn?.failedIn !== address || runner.running === undefined) this.#checkLateCode()
-    else if (this.#beforeLateCode === undefined) {
-      this.#beforeLateCode = this.#state.scan()
-      queueMicrotask(() => this.#checkLateCode())
-    }
+    if (!isFromFailedTurn(address) || runner.running === undefined) return this.#checkLateCode()
+    if (this.#beforeLateCode === undefined) queueMicrotask(() => this.#checkLateCode())
+    this.#beforeLateCode ??= new Map()
+    getOrAdd(this.#beforeLateCode, value, () => value.scan())
   }
 
   #checkLateCode(): void {
@@ -159,7 +175,7 @@ export class ActorState {
     if (before === undefined) return
     this.#beforeLateCode = undefined
     try {
-      this.#hasLateChange ||= before.update(this.#state.value, this.#types) !== before
+      for (const [{ value }, graph] of before) this.#hasLateChange ||= graph.update(value, this.#types) !== graph
     } catch {
       this.#hasLateChange = true
     }
@@ -220,12 +236,12 @@ export class ActorState {
     const { address } = this.#activation
     this.#checkLateCode()
     if (this.#hasLateChange) {
-      const message = `code that a failed method had started changed the state of ${address} while ${turnName}() was running`
+      const message = `code that a failed method had started changed the state or a connection of ${address} while ${turnName}() was running`
       this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', `${message}. Use Promise.allSettled() in that method`))
     }
 
     const graph = this.#state.scan()
-    const snapshot = this.#isMigrated || this.#state.mayDiffer(graph) ? this.#takeSnapshot(graph) : this.#snapshot
+    const snapshot = this.#mustStore || this.#state.mayDiffer(graph) ? this.#takeSnapshot(graph) : this.#snapshot
     const path = this.#state.findLostWrite()
     if (path !== undefined) this.#fail(turnName, lostWriteError('this.state', path))
 
@@ -251,7 +267,7 @@ export class ActorState {
     this.#state.save(this.#next.graph)
     this.#snapshot = this.#next.snapshot
     this.#next = undefined
-    this.#isMigrated = false
+    this.#mustStore = false
   }
 
   /** See {@link EncodedTerm.detach}. */

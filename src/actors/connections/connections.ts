@@ -17,10 +17,11 @@ import {
   type SyncReply,
 } from '../protocol/connection-wire.ts'
 import type { Link, ObjectGraph } from '../records/object-graph.ts'
+import type { OwnedValue } from '../records/owned-value.ts'
 import type { GatewayLinks } from '../runtime/environment.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
-import { type CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
+import { type CallTurn, isFromFailedTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
 import type { HostedStorage } from '../storage/storage.ts'
 import {
   type ConnectionOwner,
@@ -40,7 +41,9 @@ type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
 
 /** An actor, whose state can share objects with its connections' data. */
 interface StatefulActor extends LiveActor {
-  readonly state: { readonly graph: ObjectGraph } | undefined
+  readonly state:
+    | { readonly graph: ObjectGraph; readonly hasFailedAsyncTurn: boolean; watchLateCode(value: OwnedValue): void }
+    | undefined
 }
 
 /**
@@ -60,6 +63,8 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #touched = new Set<HostedConnection>()
   /** The connections whose data the actor has used. It may have kept a reference, so any turn can change them. */
   readonly #exposed = new Set<HostedConnection>()
+  /** The connections whose `data` was last read between turns, by code that no failed turn has started. */
+  readonly #usedByTimers = new Set<HostedConnection>()
   /** The stored links between the state and the connections' data. */
   #dataLinks: readonly Link[] = []
   /** The state that those links were found in. */
@@ -164,8 +169,19 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   // The start and the end of a turn
 
-  /** A failed turn must not undo what a timer has changed through `connection.data`, unless that cannot be stored. */
+  /**
+   * A failed turn must not undo what a timer has changed through `connection.data`, unless that cannot be stored. Any
+   * other change between turns may come from a branch of a failed turn, so it is undone, as in the state.
+   */
   turnStarted({ isReadOnly }: Turn): void {
+    const { host, state } = this.#activation
+    for (const connection of state?.hasFailedAsyncTurn ? this.#exposed : []) {
+      if (this.#usedByTimers.has(connection) || !connection.hasChanged) continue
+      connection.rollBack()
+      host.problems.warnOnce(this.address, MISTAKES.changeAfterFailure)
+    }
+    if (this.#usedByTimers.size > 0) this.#usedByTimers.clear()
+
     // Nor may a `readOnly` method be blamed for a change through a kept reference.
     if (isReadOnly) for (const connection of this.#exposed) if (connection.hasChanged) this.#touched.add(connection)
     for (const connection of this.#touched) {
@@ -287,8 +303,14 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     }
   }
 
-  touch(connection: HostedConnection): void {
+  touch(connection: HostedConnection, data: OwnedValue): void {
     if (connection.isRemoved) return
+    const { runner, state } = this.#activation
+    state?.watchLateCode(data)
+    if (state?.hasFailedAsyncTurn && runner.running === undefined) {
+      if (isFromFailedTurn(this.address)) this.#usedByTimers.delete(connection)
+      else this.#usedByTimers.add(connection)
+    }
     this.#touched.add(connection)
     this.#exposed.add(connection)
   }

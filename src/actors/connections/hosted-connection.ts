@@ -32,7 +32,7 @@ export interface ConnectionOwner {
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void
   close(connection: HostedConnection, status: CloseStatus): void
   /** The actor has used the connection's data, and may keep a reference to it. */
-  touch(connection: HostedConnection): void
+  touch(connection: HostedConnection, data: OwnedValue): void
   /** The state and the data of the other connections, which can share objects with this one's. */
   valuesBeside(connection: HostedConnection): Iterable<ObjectGraph>
 }
@@ -68,12 +68,12 @@ export class HostedConnection implements Connection {
   }
 
   get data(): unknown {
-    this.#owner.touch(this)
+    this.#owner.touch(this, this.#data)
     return this.#data.value
   }
 
   set data(data: unknown) {
-    this.#owner.touch(this)
+    this.#owner.touch(this, this.#data)
     this.#data.value = data
   }
 
@@ -85,7 +85,7 @@ export class HostedConnection implements Connection {
   /** Replaces the loaded data with its linked form. The snapshot stays, so any difference is stored by the next turn. */
   adopt(data: unknown): void {
     this.#data = this.#own(data)
-    this.#owner.touch(this)
+    this.#owner.touch(this, this.#data)
   }
 
   /** Whether the data may have changed since {@link HostedConnection.save}. @throws TsunagiError `ERR_ACTOR_STATE` */

@@ -16,6 +16,7 @@ import {
   splitAddress,
   WAKE_METHOD,
 } from '../protocol/wire.ts'
+import { InitialStates } from './initial-states.ts'
 import { keepTurn } from './turn.ts'
 
 /** Looking for changes between turns doubles the cost of a turn, so a class checks its first turns and then a sample. */
@@ -59,6 +60,7 @@ export class HostedClass {
   readonly hasStopHook: boolean
   readonly takesConnections: boolean
   readonly rebalance: boolean
+  readonly initialStates: InitialStates = new InitialStates()
   /** Whether turns can outlast their first `await`. It also becomes true when an ordinary function returns a promise. */
   isAsync: boolean
   /** The number of actors that this host has claimed. */

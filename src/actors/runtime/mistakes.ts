@@ -6,7 +6,7 @@ const USE_EXCLUSIVE = 'runExclusive() in timers, listeners and streams'
 export const MISTAKES = {
   changeOutsideTurn: `its state changed outside a turn, so the change can be lost. Use ${USE_EXCLUSIVE}`,
   changeAfterFailure:
-    'its state changed outside a turn after a method had failed, so the change was undone. ' +
+    'its state or connection.data changed outside a turn after a method had failed, so the change was undone. ' +
     `Use Promise.allSettled() in methods, and ${USE_EXCLUSIVE}`,
   callAfterFailure: (name: string): string =>
     `${name}() has no effect in code that a failed method has started. In a timer or a listener, use runExclusive()`,

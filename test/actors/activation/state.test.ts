@@ -1,7 +1,9 @@
+import { randomUUID } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { STOP_METHOD } from '../../../src/actors/protocol/wire.ts'
-import { recordWrite } from '../../../src/actors/records/record-format.ts'
+import { parseRecord, recordWrite } from '../../../src/actors/records/record-format.ts'
 import { snapshotState } from '../../../src/actors/records/snapshot.ts'
+import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import { ADDRESS, type Body, fail, type Self, type Setup, startLoneHost } from '../lone-host.ts'
 
 type State = Self['state']
@@ -28,6 +30,52 @@ async function rolledBackList(call: (body: Body) => Promise<unknown>): Promise<s
   })
   return items
 }
+
+describe('an initial state that no method has changed', () => {
+  const read: Body = ({ state }) => state
+
+  /** Returns what an actor's state is before and after a restart. */
+  async function restart({ call, deliver, settle }: ReturnType<typeof startLoneHost>, address = ADDRESS) {
+    const before = await call(read, { address })
+    deliver(STOP_METHOD, [], { address })
+    await settle()
+    return [before, await call(read, { address })]
+  }
+
+  it.for([
+    ['a new actor', startLoneHost],
+    ['a field that is added to a stored actor', (setup: Setup) => withStoredText('stored', setup)],
+  ] as const)('keeps its random values in %s', async ([, start]) => {
+    const host = start({ initialState: () => ({ text: '', token: randomUUID() }) })
+    for (const address of [ADDRESS, 'Room:b']) {
+      const [before, after] = await restart(host, address)
+      expect(after).toEqual(before)
+      expect(after).toHaveProperty('token')
+      await host.pass(2000)
+    }
+  })
+
+  it('keeps a timestamp that another actor has too', async () => {
+    const host = startLoneHost({ initialState: () => ({ seconds: 1 + Math.floor(host.time.now() / 1000) }) })
+    await host.call(read, { address: 'Room:b' })
+    const before = await host.call(read)
+    host.deliver(STOP_METHOD)
+    await host.pass(2000)
+    expect(await host.call(read)).toEqual(before)
+  })
+
+  it('is not stored if it is blank, or has proved to be constant', async () => {
+    const blank = startLoneHost({ initialState: (id) => ({ id, count: 0, seen: new Set(), cart: { items: [] } }) })
+    await blank.call()
+    expect(blank.record().state).toBeUndefined()
+
+    const { call, pass, store } = startLoneHost({ initialState: (id) => ({ id, status: 'open' }) })
+    await call()
+    await pass(1000)
+    expect(await call(read, { address: 'Room:b' })).toEqual({ id: 'b', status: 'open' })
+    expect(parseRecord('Room:b', store.read(`${RECORD_PREFIX}Room:b`, false)).state).toBeUndefined()
+  })
+})
 
 describe('a loaded state', () => {
   it('gains the new defaults, without a commit after the claim', async () => {

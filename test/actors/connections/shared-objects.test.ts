@@ -1,4 +1,5 @@
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
 import { ConnectedActor } from '../../../src/index.ts'
 import { EVENTUALLY, startHosts } from '../hosts.ts'
 import { FakeSocket } from './fake-socket.ts'
@@ -15,6 +16,7 @@ async function startGame(options = {}) {
     read() {
       return this.run()
     }
+    async onStart() {}
   }
   const { host } = await startHosts({ Game }, options)
   const call = (method) => (work) => {
@@ -90,4 +92,53 @@ it('a readOnly method cannot change or close a connection, but is not blamed for
   await read((_, ada) => (kept = ada.data))
   kept.score += 5
   expect(await read((_, ada) => ada.data.score)).toBe(5)
+})
+
+describe("a branch that outlives its failed method, and edits a connection's data", () => {
+  async function failWith(branch) {
+    const game = await startGame()
+    const gate = deferred()
+    let late: Promise<unknown>
+    const fail = (_, ada) => {
+      late = branch(ada, gate.promise)
+      return Promise.all([late, Promise.reject(new Error('declined'))])
+    }
+    await expect(game.run(fail)).rejects.toThrow('declined')
+    const resume = () => {
+      gate.resolve(5)
+      return late
+    }
+    return { ...game, resume }
+  }
+  const edit = (ada, gate) => gate.then((score) => (ada.data.score = score))
+
+  it.for([
+    ['through the connection', edit],
+    ['through an earlier reference', async (ada, gate) => (ada.data.score = await gate)],
+  ])('%s, is not committed with the next method', async ([, branch]) => {
+    const { restart, resume, run } = await failWith(branch)
+    await resume()
+    await run((_, ada) => (ada.data.name = 'Ada'))
+    await restart()
+    expect(await run((_, ada) => ada.data)).toEqual({ name: 'Ada', score: 0 })
+  })
+
+  it("does not undo a timer's edit through the connection", async () => {
+    const { run } = await failWith((_, gate) => gate)
+    let connection: { data: { score: number } }
+    await run((_, ada) => {
+      connection = ada
+    })
+    connection.data.score = 7
+    expect(await run((_, ada) => ada.data.score)).toBe(7)
+  })
+
+  it('fails the async method that is running, which a read does not', async () => {
+    const editor = await failWith(edit)
+    await expect(editor.run(editor.resume)).rejects.toMatchObject({ code: 'ERR_ACTOR_STATE' })
+    expect(await editor.run((_, ada) => ada.data.score)).toBe(0)
+
+    const reader = await failWith((ada, gate) => gate.then(() => ada.data.score))
+    expect(await reader.run((_, ada) => reader.resume().then(() => ++ada.data.score))).toBe(1)
+  })
 })
