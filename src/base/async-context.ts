@@ -17,7 +17,7 @@ import { type Channel, channel } from 'node:diagnostics_channel'
 export type RunInContext = <T>(work: () => T) => T
 
 /** An explicit trigger id saves a lookup that costs more than the rest of the constructor. */
-const createResource = (type = 'Tsunagi'): AsyncResource => new AsyncResource(type, 0)
+const createResource = (): AsyncResource => new AsyncResource('Tsunagi', 0)
 
 // The package itself may be loaded during a request, and Node.js has no public way to leave all contexts. So we clear
 // the symbols under which a resource holds them: one frame for all since Node.js 24. Without frames, there is one
@@ -33,24 +33,8 @@ for (const symbol of ['kResourceStore', 'kAsyncLocalStorageContext', 'context_fr
 const isKnownRuntime =
   symbolsNamed('async_id_symbol').length > 0 && (frame !== undefined || Number.parseInt(process.versions.node, 10) < 24)
 
-let hasSeenContext = !isKnownRuntime
-
-/** Switching contexts takes longer than delivering a local message, so it starts only once there is a context. */
-function usesContexts(): boolean {
-  if (hasSeenContext) return true
-  try {
-    // Without frames, a storage enables async hooks, and only then does Node.js reject an empty type.
-    const probe = createResource('') as unknown as Record<symbol, unknown>
-    hasSeenContext = frame !== undefined && probe[frame] !== undefined
-  } catch {
-    hasSeenContext = true
-  }
-  return hasSeenContext
-}
-
 /** Calls `work` synchronously, with no value in any `AsyncLocalStorage`. */
 export function withoutContext<T>(work: () => T): T {
-  if (!usesContexts()) return work()
   // Before Node.js 24, `run` and `enterWith` write to the current resource, so `work` must not run on the root itself.
   const resource: AsyncResource = isKnownRuntime ? Object.create(root) : root.runInAsyncScope(createResource)
   return resource.runInAsyncScope(work)
@@ -58,7 +42,6 @@ export function withoutContext<T>(work: () => T): T {
 
 /** Like `AsyncLocalStorage.snapshot`, which is too slow for hot paths. */
 export function captureContext(): RunInContext {
-  if (!usesContexts()) return withoutContext
   const resource = createResource()
   return (work) => resource.runInAsyncScope(work)
 }

@@ -7,7 +7,7 @@ import { describe, expect, it } from 'vitest'
 import { withoutContext } from '../../src/base/async-context.ts'
 import { ContextProbe } from '../support/context-probe.ts'
 
-/** The module depends on whether its process has ever had a context, which the test runner's may have. */
+/** Node.js tracks contexts only once a process has had one, which the test runner's may have. */
 async function runInNewProcess(program: string, flags: readonly string[] = []): Promise<string> {
   const path = fileURLToPath(new URL('../../src/base/async-context.ts', import.meta.url))
   const script = `
@@ -37,6 +37,14 @@ describe('withoutContext', () => {
     [
       'earlier work',
       "const { withoutContext } = load(); for (const tenant of 'ab') withoutContext(() => storage.enterWith(tenant)); withoutContext(print)",
+    ],
+    [
+      'work that enters the first context of the process',
+      "load().withoutContext(() => storage.enterWith('acme')); print()",
+    ],
+    [
+      'a bound callback that enters the first context of the process',
+      "load().bindContext(() => storage.enterWith('acme'))(); print()",
     ],
     [
       'enclosing work',
