@@ -7,7 +7,15 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
 import { NODE_INTERNALS } from '../base/node-argument.ts'
 import { checkNodeName, inDialOrder } from '../base/node-name.ts'
-import { duration, integer, MIN_TIMESTAMP_MS, oneOf, rejectUnknownOptions, withDefaults } from '../base/options.ts'
+import {
+  duration,
+  integer,
+  MIN_TIMESTAMP_MS,
+  oneOf,
+  rejectArgument,
+  rejectUnknownOptions,
+  withDefaults,
+} from '../base/options.ts'
 import { setImmediate } from '../base/timers.ts'
 import { abortable, until, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/caller/rpc-proxy.ts'
@@ -47,6 +55,7 @@ import type { ServerRef, ServerSource } from '../erlang/process/gen-server.ts'
 import type { ProcessBody, SpawnOptions } from '../erlang/process/process.ts'
 import type { ProcessInfo, ProcessSurvey, SurveyOptions } from '../erlang/process/process-info.ts'
 import type { ProcessCounts } from '../erlang/process/process-system.ts'
+import { ONE_WAY_ADVICE } from '../erlang/process/send.ts'
 import type { SupervisorOptions } from '../erlang/process/supervisor/options.ts'
 import type { Supervisor } from '../erlang/process/supervisor/supervisor.ts'
 import { type Atom, atom, type Pid, type Sendable, type Term } from '../erlang/term/index.ts'
@@ -361,7 +370,8 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     return results.map((it) => (it.status === 'rejected' ? it : { ...it, value: fromIncomingTerm(it.value, reading) }))
   }
 
-  rpcCast(name: string, module: string, fn: string, args?: readonly Sendable[]): boolean {
+  rpcCast(name: string, module: string, fn: string, args?: readonly Sendable[], ignored?: never): boolean {
+    rejectArgument(ignored, 'rpcCast()', 'It does not wait. To pass options, use rpc()')
     return this.#services.rpc.cast(name, module, fn, this.#toOutgoingArgs(args))
   }
 
@@ -443,7 +453,8 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     return this.#core.processes.registered()
   }
 
-  send(to: Destination, message: Sendable): boolean {
+  send(to: Destination, message: Sendable, ignored?: never): boolean {
+    rejectArgument(ignored, 'send()', ONE_WAY_ADVICE)
     return this.#core.processes.send(to, this.#toOutgoing(message))
   }
 
@@ -453,7 +464,8 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     return fromCallResult(ask, options?.terms ?? own.terms) as Promise<ReplyOf<To>>
   }
 
-  cast<To extends Destination>(to: To, message: CastOf<To>): boolean {
+  cast<To extends Destination>(to: To, message: CastOf<To>, ignored?: never): boolean {
+    rejectArgument(ignored, 'cast()', ONE_WAY_ADVICE)
     return this.#core.processes.cast(to, this.#toOutgoing(message) as CastOf<To>)
   }
 

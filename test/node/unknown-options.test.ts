@@ -7,17 +7,20 @@ import { Cluster } from '../support/cluster.ts'
 /** Options with an unknown name, which TypeScript would reject. */
 const wrong = (name: string) => ({ [name]: 1 }) as object
 
-it('an unknown option of a call, a process or a term is rejected, with the name that was probably meant', async () => {
-  await using cluster = await Cluster.create()
-  const node = await cluster.start('a')
-  const server = { handleCall: (request) => request }
-  const echo = await node.start(server, { name: 'echo' })
-  const self = await new Promise<Process>((resolve) => {
+const spawnIdle = (node) =>
+  new Promise<Process>((resolve) => {
     node.spawn((it) => {
       resolve(it)
       return idle(it)
     })
   })
+
+it('an unknown option of a call, a process or a term is rejected, with the name that was probably meant', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const server = { handleCall: (request) => request }
+  const echo = await node.start(server, { name: 'echo' })
+  const self = await spawnIdle(node)
 
   const mistakes = {
     'terms.floats': () => node.start(server, { terms: wrong('float') }),
@@ -37,6 +40,24 @@ it('an unknown option of a call, a process or a term is rejected, with the name 
   }
   await expect((async () => self.receive(() => true, wrong('tiemout')))()).rejects.toThrow('did you mean timeout?')
   expect(() => parse('[1]', wrong('flots'))).toThrow('did you mean floats?')
+})
+
+it('so are options for a message or a monitor, which take none', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const server = await node.start({ handleCast: () => {} }, { name: 'sink' })
+  const options = { timeout: 100 }
+
+  expect(() => node.rpcCast(node.name, 'm', 'f', [], options)).toThrow('rpcCast() does not take')
+  expect(() => server.cast(1, options)).toThrow('cast() does not take')
+  const self = await spawnIdle(node)
+  expect(() => self.monitor('sink', options)).toThrow('monitor() does not take')
+  for (const sender of [node, self]) {
+    expect(() => sender.send('sink', 1, options)).toThrow('send() does not take')
+    expect(() => sender.cast('sink', 1, options)).toThrow('cast() does not take')
+  }
+  // An array's methods pass an index and the array, which are no mistake.
+  expect([1, 2].map(server.cast, server)).toEqual([true, true])
 })
 
 it('so is an unknown option of a node, a store, a pub/sub or a topology', async () => {

@@ -1,7 +1,7 @@
 import { channelWithoutContext, withoutContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
 import { OptionError } from '../../base/errors.ts'
-import { boolean, rejectUnknownOptions } from '../../base/options.ts'
+import { boolean, rejectArgument, rejectSecondArgument, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { Pid, type Reference } from '../term/identifiers.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
@@ -36,7 +36,7 @@ import type { ProcessTable } from './process-table.ts'
 import { reasonText } from './reason-text.ts'
 import type { References, ReferenceUse } from './references.ts'
 import type { MessageReceiver } from './router.ts'
-import { reasonForLocalReceiver, sendCast, sendExit, sendMessage } from './send.ts'
+import { ONE_WAY_ADVICE, reasonForLocalReceiver, sendCast, sendExit, sendMessage } from './send.ts'
 import { type Watcher, Watchers } from './watchers.ts'
 
 const MAILBOX_OVERFLOW = atom('mailbox_overflow')
@@ -348,7 +348,8 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     return receive(this, match, options) as Promise<T>
   }
 
-  send(to: Destination, message: Sendable): boolean {
+  send(to: Destination, message: Sendable, ignored?: never): boolean {
+    rejectArgument(ignored, 'send()', ONE_WAY_ADVICE)
     return this.ended || sendMessage(this, to, toOutgoingTerm(message, this.valueOptions))
   }
 
@@ -361,7 +362,8 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     return fromCallResult(sendCall, options?.terms ?? valueOptions) as Promise<ReplyOf<To>>
   }
 
-  cast<To extends Destination>(to: To, message: CastOf<To>): boolean {
+  cast<To extends Destination>(to: To, message: CastOf<To>, ignored?: never): boolean {
+    rejectArgument(ignored, 'cast()', ONE_WAY_ADVICE)
     return this.ended || sendCast(this, to, toOutgoingTerm(message, this.valueOptions))
   }
 
@@ -375,7 +377,8 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     if (!this.ended) unlink(this.table, this, pid)
   }
 
-  monitor(target: MonitorTarget): Reference {
+  monitor(target: MonitorTarget, ...ignored: never[]): Reference {
+    rejectSecondArgument(ignored, 'monitor()', 'To end a monitor, pass its reference to demonitor()')
     this.#assertAlive()
     return monitor(this.table, this, target)
   }

@@ -1,7 +1,7 @@
 import { withoutContext } from '../../base/async-context.ts'
 import { type Clock, systemClock, type Timer } from '../../base/clock.ts'
 import { describe } from '../../base/errors.ts'
-import { duration } from '../../base/options.ts'
+import { duration, rejectSecondArgument } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
 import { type Atom, atom } from '../term/atom.ts'
@@ -27,7 +27,7 @@ import { LocalProcess } from './local-process.ts'
 import type { ProcessKind } from './process-info.ts'
 import { reasonText, termText } from './reason-text.ts'
 import { KERNEL_SERVERS } from './response-times.ts'
-import { sendCast } from './send.ts'
+import { ONE_WAY_ADVICE, sendCast } from './send.ts'
 import { answerSystem, type SystemTarget } from './system-message.ts'
 import { whenExited } from './watchers.ts'
 
@@ -495,7 +495,8 @@ export class LocalServerRef implements ServerRef {
     return fromCallResult(sendCall, options?.terms ?? valueOptions)
   }
 
-  cast(message: Term): boolean {
+  cast(message: Term, ...ignored: never[]): boolean {
+    rejectSecondArgument(ignored, 'cast()', ONE_WAY_ADVICE)
     return sendCast(this.#outside, this.pid, toOutgoingTerm(message, this.#outside.valueOptions))
   }
 

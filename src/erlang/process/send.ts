@@ -10,6 +10,8 @@ import { castMessage, isReply } from './gen.ts'
 import { removeRequestMonitor } from './monitors.ts'
 import type { ProcessTable } from './process-table.ts'
 
+export const ONE_WAY_ADVICE = 'It sends one message, and does not wait. To pass options, use call()'
+
 /** The process that a message or signal comes from. */
 export interface Sender {
   readonly pid: Pid
