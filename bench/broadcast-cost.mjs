@@ -24,7 +24,9 @@ async function open(load, workload) {
   const a = await load('tsunagi').startNode({ ...options, name: stage.nodeName('a') })
   const b = await load('tsunagi').startNode({ ...options, name: stage.nodeName('b'), connectTo: a.name })
   const servers = `127.0.0.1:${await stage.natsServer()}`
-  const on = workload.includes('NATS') ? { engine: load('tsunagi/pubsub/nats').nats({ servers }) } : {}
+  const on = workload.includes('NATS')
+    ? { engine: load('tsunagi/pubsub/nats').nats({ prefix: 'tsunagi', servers }) }
+    : {}
 
   let received = 0
   let done = () => {}

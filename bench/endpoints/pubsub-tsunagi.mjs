@@ -15,7 +15,10 @@ await broadcaster({
   async open(name, cookie, epmdPort, natsPort) {
     onNats = natsPort !== undefined
     node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) } })
-    pubsub = node.pubsub('Bench.PubSub', onNats ? { engine: nats({ servers: `127.0.0.1:${natsPort}` }) } : {})
+    pubsub = node.pubsub(
+      'Bench.PubSub',
+      onNats ? { engine: nats({ prefix: 'tsunagi', servers: `127.0.0.1:${natsPort}` }) } : {},
+    )
     return name
   },
   async join(name) {

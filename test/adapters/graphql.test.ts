@@ -110,8 +110,10 @@ describeTools('the pub/sub for GraphQL subscriptions on NATS', ['nats-server'], 
     await using server = await NatsServer.start()
     await using network = await SlowPort.to(Number(server.address.split(':').at(-1)), () => 20)
     await using scene = await twoNodes()
-    const publisher = new TsunagiPubSub(scene.a, { engine: nats({ servers: server.address }) })
-    const subscriber = new TsunagiPubSub(scene.b, { engine: nats({ servers: `127.0.0.1:${network.port}` }) })
+    const publisher = new TsunagiPubSub(scene.a, { engine: nats({ prefix: 'tsunagi', servers: server.address }) })
+    const subscriber = new TsunagiPubSub(scene.b, {
+      engine: nats({ prefix: 'tsunagi', servers: `127.0.0.1:${network.port}` }),
+    })
     await Promise.all([scene.a, scene.b].flatMap((node) => node.pubsubs().map((it) => it.ready({ timeout: 30_000 }))))
 
     const received: unknown[] = []

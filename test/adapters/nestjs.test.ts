@@ -312,7 +312,7 @@ describeTools('Nest microservices on NATS, without connections between the nodes
   it('handle a request on one node and an event on all nodes', { tags: ['long'] }, async () => {
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     const calls: string[] = []
     for (const alive of ['b', 'c']) {
       const node = await cluster.start(alive)
@@ -338,9 +338,9 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await using proxy = await InterruptibleProxy.to(server.port)
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     await serve(a, { requests: { who: () => 'a' } }, { engine })
-    await serve(b, { requests: { who: () => 'b' } }, { engine: nats({ servers: proxy.address }) })
+    await serve(b, { requests: { who: () => 'b' } }, { engine: nats({ prefix: 'tsunagi', servers: proxy.address }) })
     const client = new TsunagiClient({ node: a, engine })
     const results = () => expect.poll(() => burst(client), { timeout: 10_000 })
     await results().toEqual(['a', 'b'])
@@ -356,7 +356,7 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     let events = 0
     await serve(b, { requests: { count: () => events }, events: { created: () => events++ } }, { engine })
     const pubsub = b.pubsub('nestjs')
@@ -378,10 +378,10 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await using proxy = await InterruptibleProxy.to(server.port)
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-    const engine = nats({ servers: proxy.address })
+    const engine = nats({ prefix: 'tsunagi', servers: proxy.address })
     const created = vi.fn()
     await serve(b, { requests: { ping: () => 'pong' }, events: { created: () => created() } }, { engine })
-    const client = new TsunagiClient({ node: a, engine: nats({ servers: server.address }) })
+    const client = new TsunagiClient({ node: a, engine: nats({ prefix: 'tsunagi', servers: server.address }) })
     const cutOff = new TsunagiClient({ node: b, engine })
     const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1)).catch((error) => error.code)
     const statuses: string[] = []
@@ -405,7 +405,7 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     await serve(b, { requests: { ping: () => 'pong' } }, { engine })
     const client = new TsunagiClient({ node: a, engine })
     const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1))
@@ -420,7 +420,7 @@ describeTools('Nest microservices on NATS, without connections between the nodes
   it('fail pending requests when the broker or the server goes down, and recover', { tags: ['long'] }, async () => {
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const client = new TsunagiClient({ node: a, engine })
     await client.connect()

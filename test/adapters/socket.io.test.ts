@@ -647,7 +647,7 @@ describeEngines('connection state recovery', (on) => {
     const { io, port } = await stage.serve(
       node,
       { connectionStateRecovery },
-      broker && { engine: nats({ servers: broker.address }) },
+      broker && { engine: nats({ prefix: 'tsunagi', servers: broker.address }) },
     )
     const { other, client } = await startProcess(scene, stage, node, broker?.address ?? '')
     await expect.poll(() => io.fetchSockets(), { timeout: 20_000 }).toHaveLength(1)

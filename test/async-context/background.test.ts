@@ -110,7 +110,7 @@ describeTools('the async context on NATS', ['nats-server'], () => {
     await using cluster = await Cluster.create()
     const open = async (name: string) => {
       const node = await cluster.start(name)
-      const pubsub = node.pubsub('app', { engine: nats({ servers: server.address }) })
+      const pubsub = node.pubsub('app', { engine: nats({ prefix: 'tsunagi', servers: server.address }) })
       pubsub.subscribe('sales', { onMessage: probe.none(`subscriber on ${name}`) })
       await pubsub.ready()
       return pubsub

@@ -102,7 +102,7 @@ describeTools('PEM', ['openssl', 'nats-server', 'psql', 'redis-server'], () => {
   const servers: Record<string, () => Promise<[AsyncDisposable, Connect]>> = {
     async NATS() {
       const server = await NatsServer.start(`tls { cert_file: "${at('cert')}", key_file: "${at('key')}" }`)
-      return [server, (tls) => nats({ servers: server.address, tls })]
+      return [server, (tls) => nats({ prefix: 'tsunagi', servers: server.address, tls })]
     },
     async PostgreSQL() {
       const server = await PostgresServer.start()
@@ -164,12 +164,14 @@ describe('a NATS token or password', () => {
   })
 
   it('is not shown if it is part of an invalid server address', async () => {
-    expect(await storeFailure(nats({ servers: 'nats://hunter2@127.0.0.1:99999' }))).not.toContain('hunter2')
+    expect(await storeFailure(nats({ prefix: 'tsunagi', servers: 'nats://hunter2@127.0.0.1:99999' }))).not.toContain(
+      'hunter2',
+    )
   })
 })
 
 describe('an unencoded password', () => {
-  const engines = { postgres, redis, nats: (servers: string) => nats({ servers }) }
+  const engines = { postgres, redis, nats: (servers: string) => nats({ prefix: 'tsunagi', servers }) }
 
   it.each(Object.entries(engines))('is not shown if %s takes a part of it for the host', async (scheme, create) => {
     const part = `127.0.0.1:${await freePort()}`

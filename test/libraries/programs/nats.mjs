@@ -6,7 +6,7 @@ import { nats } from 'tsunagi/pubsub/nats'
 const servers = process.env.NATS_URL
 const a = await startNode({ name: 'a@127.0.0.1', cookie: 'one' })
 const b = await startNode({ name: 'b@127.0.0.1', cookie: 'two' })
-const [here, there] = [a, b].map((node) => node.pubsub('hosts', { engine: nats({ servers }) }))
+const [here, there] = [a, b].map((node) => node.pubsub('hosts', { engine: nats({ prefix: 'tsunagi', servers }) }))
 const heard = new Promise((resolve) => there.subscribe('news', { onMessage: resolve }))
 await here.ready({ nodes: 1, timeout: 20_000 })
 here.broadcast('news', 'hello')

@@ -32,7 +32,7 @@ import { NatsReceiver, Sequences } from './receiver.ts'
 interface EngineOptions {
   /**
    * The prefix of all subjects. Only nodes with equal prefixes share messages. Default `tsunagi.` and the node's cluster
-   * name, such as `tsunagi.shop`, or `tsunagi` for a node without one.
+   * name, such as `tsunagi.shop`. Without a cluster name, `node.pubsub` throws `OptionError` unless it is set.
    */
   readonly prefix?: string | undefined
   /** Bytes to buffer while disconnected. Messages beyond this limit are dropped and counted. Default 8 MiB. */

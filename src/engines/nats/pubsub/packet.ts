@@ -1,5 +1,6 @@
 import { isUtf8 } from 'node:buffer'
 import { createHash } from 'node:crypto'
+import { OptionError } from '../../../base/errors.ts'
 
 /**
  * The payload of a NATS message. All numbers are big-endian.
@@ -197,9 +198,18 @@ export class Subjects {
   }
 }
 
-/** Keeps clusters that share a server apart. @param cluster empty for a node without a cluster name */
+/**
+ * Keeps clusters that share a server apart. The cookie cannot replace a missing name, because the server could test
+ * guesses against anything that is derived from it.
+ *
+ * @throws OptionError if the node has no cluster name
+ */
 export function defaultPrefix(cluster: string): string {
-  return cluster === '' ? 'tsunagi' : `tsunagi.${encodeToken(cluster)}`
+  if (cluster !== '') return `tsunagi.${encodeToken(cluster)}`
+  const message =
+    'nats() needs a name that keeps this application apart from others on the server. ' +
+    'Pass `cluster` to startNode, or `prefix` to nats()'
+  throw new OptionError('prefix', undefined, '', message)
 }
 
 /** Whether `wildcard` matches `subject`. Only a trailing `*` or `>` is supported. */

@@ -22,7 +22,7 @@ describeTools('presence on NATS', ['nats-server'], () => {
     await using server = await NatsServer.start()
     await using cluster = await Cluster.create()
     const nodes = await Promise.all(['a', 'b'].map((alive) => cluster.start(alive)))
-    const engine = nats({ servers: server.address })
+    const engine = nats({ prefix: 'tsunagi', servers: server.address })
     const pubsubs = nodes.map((node) => node.pubsub('MyApp.PubSub', { engine })) as [PubSub, PubSub]
     const [here, there] = pubsubs.map((pubsub) => pubsub.presence({ name: 'MyApp.Presence', ...times })) as [
       Presence,

@@ -12,7 +12,7 @@ describeTools('the NATS engine, as an engine', ['nats-server'], () => {
     const cluster = await Cluster.create()
     const nodes = await Promise.all(['a', 'b', 'c'].map((alive) => cluster.start(alive)))
     return {
-      engine: nats({ servers: server.address }),
+      engine: nats({ prefix: 'tsunagi', servers: server.address }),
       nodes,
       async close() {
         await cluster[Symbol.asyncDispose]()

@@ -237,7 +237,7 @@ it('the NATS engine reports which package to install if it is missing', async ()
   const { nats } = await import('../../../../src/engines/nats/pubsub/index.ts')
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
-  const pubsub = node.pubsub('MyApp.PubSub', { engine: nats() })
+  const pubsub = node.pubsub('MyApp.PubSub', { engine: nats({ prefix: 'tsunagi' }) })
   await expect(pubsub.ready()).rejects.toMatchObject({
     code: 'ERR_PACKAGE_MISSING',
     message: expect.stringContaining('npm install @nats-io/transport-node'),

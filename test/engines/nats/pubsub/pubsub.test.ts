@@ -50,7 +50,8 @@ class NatsFixture implements AsyncDisposable {
     const started = await this.cluster.start(alive, node)
     const where =
       engine.connection === undefined && engine.servers === undefined ? { servers: this.server.address } : {}
-    return started.pubsub('MyApp.PubSub', { engine: nats({ ...where, ...engine }), ...options })
+    const prefix = node.cluster === undefined ? 'tsunagi' : undefined
+    return started.pubsub('MyApp.PubSub', { engine: nats({ prefix, ...where, ...engine }), ...options })
   }
 
   /** Another client of the server. */
@@ -279,7 +280,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await using scene = await NatsFixture.prepare()
     const node = await scene.cluster.start('a')
     await node.discovered()
-    const pubsub = node.pubsub('App', { engine: nats({ servers: scene.server.address }) })
+    const pubsub = node.pubsub('App', { engine: nats({ prefix: 'tsunagi', servers: scene.server.address }) })
     await event(pubsub, 'engine-down')
     expect(node.isReady()).toBe(false)
     await Promise.all([event(pubsub, 'engine-up'), scene.server.resume()])
@@ -299,7 +300,9 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await subscriber.ready({ timeout: patience })
 
     const script = await scene.cluster.start('script')
-    const pubsub = script.pubsub('MyApp.PubSub', { engine: nats({ servers: `127.0.0.1:${slow.port}` }) })
+    const pubsub = script.pubsub('MyApp.PubSub', {
+      engine: nats({ prefix: 'tsunagi', servers: `127.0.0.1:${slow.port}` }),
+    })
     const messages = ['before', 'x'.repeat(5000), 'after']
     for (const message of messages) pubsub.broadcast('sensors', message)
     await script.leave()
@@ -483,7 +486,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   it('can still send when its node announces that it is leaving, and then leaves', async () => {
     await using scene = await NatsFixture.create()
     const [node, b] = await Promise.all([scene.cluster.start('a'), scene.pubsub('b')])
-    const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
+    const a = node.pubsub('MyApp.PubSub', { engine: nats({ prefix: 'tsunagi', servers: scene.server.address }) })
     const there = new Inbox(b, 'sensors')
     await Promise.all([a.ready({ nodes: 1, timeout: patience }), b.ready({ nodes: 1, timeout: patience })])
     a.on('leaving', () => a.broadcast('sensors', 'farewell'))
@@ -568,6 +571,15 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(others.map(({ inbox }) => inbox.messages)).toEqual([[], [], [2], [2]])
   })
 
+  it('refuses a node that has neither a cluster name nor a prefix', async () => {
+    await using scene = await NatsFixture.create()
+    const node = await scene.cluster.start('a')
+    const open = (prefix?: string) => node.pubsub('App', { engine: nats({ servers: scene.server.address, prefix }) })
+    expect(open).toThrow(expect.objectContaining({ code: 'ERR_INVALID_OPTION', option: 'prefix' }))
+    expect(node.isReady()).toBe(true)
+    await open('shop').ready({ timeout: patience })
+  })
+
   it('closes without a server, and with one that does not answer', async () => {
     await using scene = await NatsFixture.prepare()
     const pubsub = await scene.pubsub('a')
@@ -584,7 +596,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   it('sends all messages before its node has closed', async () => {
     await using scene = await NatsFixture.create()
     const node = await scene.cluster.start('a')
-    const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
+    const a = node.pubsub('MyApp.PubSub', { engine: nats({ prefix: 'tsunagi', servers: scene.server.address }) })
     const inbox = new Inbox(await scene.pubsub('b'), 'topic')
     await a.ready({ nodes: 1, timeout: patience })
     const order: string[] = []
@@ -599,7 +611,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
 
   it('can be set up as described in docs/operate/nats.md', async () => {
     await using scene = await NatsFixture.create('authorization { token: "secret" }')
-    const node = await scene.cluster.start('a')
+    const node = await scene.cluster.start('a', { cluster: 'shop' })
     const page = readFileSync(new URL('../../../../docs/operate/nats.md', import.meta.url), 'utf8')
     const [, block = ''] = /^(const engine = nats\([\s\S]*?)^```$/m.exec(page) ?? []
     const AsyncFunction = (async () => {}).constructor as new (
@@ -654,7 +666,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
   it('is the same pub/sub for the same options, and rejects others', async () => {
     await using scene = await NatsFixture.create()
     const node = await scene.cluster.start('a')
-    const options = { servers: [scene.server.address], user: 'u', pass: 'p' }
+    const options = { prefix: 'tsunagi', servers: [scene.server.address], user: 'u', pass: 'p' }
     const pubsub = node.pubsub('MyApp.PubSub', { engine: nats(options) })
     expect(node.pubsub('MyApp.PubSub', { engine: nats({ ...options }) })).toBe(pubsub)
     expect(() => node.pubsub('MyApp.PubSub', { engine: nats() })).toThrow(/options/)

@@ -14,7 +14,7 @@ describeTools('a node on NATS', ['nats-server'], () => {
     await using network = await SlowPort.to(server.port, () => 0)
     await using cluster = await Cluster.create()
     const join = async (name: string, port: number) =>
-      (await cluster.start(name)).pubsub('Chat', { engine: nats({ servers: `127.0.0.1:${port}` }) })
+      (await cluster.start(name)).pubsub('Chat', { engine: nats({ prefix: 'tsunagi', servers: `127.0.0.1:${port}` }) })
     const [asking, answering] = [await join('asking', server.port), await join('answering', network.port)]
     answering.subscribe('ping', { onMessage: () => void answering.broadcast('pong', 1) })
     await Promise.all([asking, answering].map((pubsub) => pubsub.ready({ nodes: 1, ...WAIT })))

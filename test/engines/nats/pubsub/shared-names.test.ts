@@ -21,7 +21,7 @@ const expectProblem = (node: TsunagiNode) =>
 
 async function setUp(options: NatsOptions = { heartbeatInterval: 50, silentHeartbeats: 20 }) {
   const [server, cluster] = await Promise.all([NatsServer.start(), Cluster.create()])
-  const engine = nats({ servers: server.address, ...options })
+  const engine = nats({ prefix: 'tsunagi', servers: server.address, ...options })
   const start = (name = 'app') => cluster.start(name, { epmd: false, listen: false })
   return {
     engine,
