@@ -3,14 +3,14 @@
 //   server/app/PATH.html, .rsc, .meta, .segments/SEGMENT.segment.rsc   a page of the App Router
 //   server/app/PATH.body, .meta                                        a route handler's response
 //   server/pages/PATH.html, .json, .meta                               a page of the Pages Router
-//   prerender-manifest.json                                            lists the pages that were not found
+//   prerender-manifest.json                                            lists the routes' lifetimes, and the pages that were not found
 //
 // A route's cache key is `/route-cache/KIND/HASH/$PATH`, and its `.meta` file repeats that key.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import { join, sep } from 'node:path'
-import { type Build, type Durations, type RouteRequest, tagsOfRoute } from './cache.ts'
+import { type Build, type Durations, encodeTag, type RouteRequest, tagsOfRoute } from './cache.ts'
 import type { IncrementalEntry } from './incremental-handler.ts'
 import { MemoryCache } from './memory-cache.ts'
 import { filterResults } from './postponed-state.ts'
@@ -33,6 +33,8 @@ export class BuildOutput implements Build {
   readonly profiles: Readonly<Record<string, Durations>>
   readonly revalidationToken: string
   readonly #notFound: ReadonlySet<string>
+  /** In seconds, by page path. */
+  readonly #expires = new Map<string, number | undefined>()
   readonly #serverDistDir: string
   readonly #routes = new MemoryCache<IncrementalEntry>()
 
@@ -47,11 +49,17 @@ export class BuildOutput implements Build {
     this.profiles = cacheLife
     this.#serverDistDir = serverDistDir
 
-    const { notFoundRoutes, preview } = JSON.parse(
+    const { notFoundRoutes, preview, routes, dynamicRoutes } = JSON.parse(
       readFileSync(join(serverDistDir, '../prerender-manifest.json'), 'utf8'),
     )
     this.revalidationToken = preview.previewModeId
     this.#notFound = new Set(notFoundRoutes.map(toPagePath))
+    for (const [path, it] of Object.entries<Record<string, number>>({ ...dynamicRoutes, ...routes }))
+      this.#expires.set(toPagePath(path), it.initialExpireSeconds ?? it.fallbackExpire)
+  }
+
+  expireOf(key: string): number | undefined {
+    return this.#expires.get(pagePathOf(key))
   }
 
   hasNotFound(key: string, { kind, isFallback }: RouteRequest): boolean {
@@ -110,6 +118,12 @@ function postponedOf(meta: Meta): Meta['postponed'] {
   const own = tagsOfRoute(meta)
   return filterResults(meta.postponed, (tags) => tags.every((tag) => own.includes(tag)))
 }
+
+/** The start of a key, which a route's pages share with its fallback shells. */
+export const routeOf = (key: string): string => key.slice(0, key.indexOf('/$/'))
+
+/** The tag with which `revalidatePath` expires a page. */
+export const pathTagOf = (key: string): string => `_N_T_${encodeTag(pagePathOf(key))}`
 
 function pagePathOf(key: string): string {
   return key.slice(key.indexOf('/$/') + 2)

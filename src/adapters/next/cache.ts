@@ -32,6 +32,8 @@ export interface Build {
   readonly revalidationToken: string
   /** Whether `getStaticProps` returned `notFound` for this page. */
   hasNotFound(key: string, route: RouteRequest): boolean
+  /** The age in seconds at which a prerendered route may no longer be served, even as a stale one. */
+  expireOf(key: string): number | undefined
 }
 
 /** The `expire` of a revalidation's profile, in seconds. Without durations, the entries expire at once. */
@@ -70,6 +72,9 @@ export function tagsOfRoute(value: { readonly headers?: Readonly<Record<string, 
 
 /** The tag that stands for one route in every build. Next.js gives no tags to a page of the Pages Router. */
 export const routeTag = (key: string): string => `_N_T_${key}`
+
+/** Next.js encodes tags so that they fit into a header. */
+export const encodeTag = (tag: string): string => tag.replace(/[^\t -~]+/g, encodeURIComponent)
 
 const rendered = new MemoryCache<unknown>()
 

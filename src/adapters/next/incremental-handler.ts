@@ -65,10 +65,12 @@ export default class IncrementalHandler {
       context.revalidate = -1
       return data
     }
+    // This lifetime replaces all of the one that Next.js would look up for a prerendered route.
+    const expire = data.cacheControl ? data.cacheControl.expire : this.#build?.expireOf(key)
     return {
       value: data.value,
       lastModified: Math.min(data.lastModified, localTime() - MIN_REVALIDATE_SECONDS * 1000 - 1),
-      cacheControl: { revalidate: MIN_REVALIDATE_SECONDS, expire: data.cacheControl?.expire },
+      cacheControl: { revalidate: MIN_REVALIDATE_SECONDS, expire },
     }
   }
 

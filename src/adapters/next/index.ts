@@ -14,7 +14,7 @@ import { instance, integer, resolveOptions } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { wallClock } from '../../base/timers.ts'
 import type { TsunagiNode } from '../../index.ts'
-import { NOT_OPEN, OPEN_CACHE } from './cache.ts'
+import { encodeTag, NOT_OPEN, OPEN_CACHE } from './cache.ts'
 import { SharedCache } from './shared-cache.ts'
 
 const require = createRequire(import.meta.url)
@@ -142,9 +142,4 @@ function sharedCache(): SharedCache {
   const cache: SharedCache | undefined = Reflect.get(globalThis, OPEN_CACHE)
   if (cache === undefined) throw new TsunagiError('ERR_UNSUPPORTED', NOT_OPEN)
   return cache
-}
-
-/** Next.js encodes tags so that they fit into a header. */
-function encodeTag(tag: string): string {
-  return tag.replace(/[^\t -~]+/g, encodeURIComponent)
 }

@@ -5,7 +5,7 @@ import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { TsunagiNode } from '../../index.ts'
 import type { Store } from '../../store/index.ts'
-import { BuildOutput } from './build-output.ts'
+import { BuildOutput, pathTagOf, routeOf } from './build-output.ts'
 import {
   type Build,
   type Cache,
@@ -17,6 +17,7 @@ import {
   routeTag,
   tagsOfRoute,
 } from './cache.ts'
+import type { IncrementalEntry } from './incremental-handler.ts'
 import { filterResults } from './postponed-state.ts'
 import { type Freshness, Revalidations } from './revalidations.ts'
 
@@ -40,6 +41,11 @@ export class SharedCache implements Cache {
   readonly #node: TsunagiNode
   readonly #entries: Store
   readonly #revalidations: Revalidations
+  /**
+   * The routes with a page that is known to be newer than the build. When such a page misses, Next.js resumes the route's
+   * fallback shell. The build has put its pages' results into that shell, and untagged ones look like the shell's own.
+   */
+  readonly #outdatedRoutes = new Set<string>()
   /** Set until the stores respond. Meanwhile, requests do not wait for them. */
   #outage: Promise<void> | undefined
 
@@ -72,15 +78,8 @@ export class SharedCache implements Cache {
     const found = await this.#attempt(() => this.#read(key, tags, route))
     if (found !== 'unavailable' || !route?.isFallback) return found as Hit<T> | 'miss' | 'unavailable'
 
-    // Next.js can fail to render an empty fallback shell, and without its results, nothing in it can be outdated.
-    const shell = await this.#build.read(key, route)
-    if (shell?.value?.html !== '') return found
-    const { postponed } = shell.value
-    const value = {
-      ...shell.value,
-      postponed: typeof postponed === 'string' ? filterResults(postponed, () => false) : postponed,
-    }
-    return { data: { ...shell, value } as T, isStale: false }
+    const shell = emptyShell(await this.#build.read(key, route))
+    return shell === undefined ? found : { data: shell as T, isStale: false }
   }
 
   async write(key: string, { data, tags, startedAt, route, isOnDemand }: Rendered): Promise<void> {
@@ -117,12 +116,16 @@ export class SharedCache implements Cache {
     await Promise.all([this.#revalidations.catchUp(REQUEST), this.#entries.catchUp(REQUEST)])
     const bytes = await this.#entries.get<Buffer>(this.#storeKey(key), REQUEST)
     const implied = route ? [routeTag(key)] : []
+    if (route?.kind === 'APP_PAGE' && this.#revalidations.checkBuiltRoute(key, [pathTagOf(key)]) === 'expired')
+      this.#outdatedRoutes.add(routeOf(key))
+
     if (bytes !== undefined) {
       const entry: StoredEntry = deserialize(bytes)
       return toHit(entry.data, this.#revalidations.checkEntry([...entry.tags, ...tags, ...implied], entry.seen))
     }
 
-    const built = route && (await this.#build.read(key, route))
+    let built = route && (await this.#build.read(key, route))
+    if (route?.isFallback && this.#outdatedRoutes.has(routeOf(key))) built = emptyShell(built)
     if (!built) return 'miss'
     return toHit(built, this.#revalidations.checkBuiltRoute(key, [...tagsOfRoute(built.value), ...implied]))
   }
@@ -171,6 +174,17 @@ export class SharedCache implements Cache {
     const message = `Next.js renders without the shared cache until it responds: ${errorMessage(err)}`
     this.#node.logger.warn({ err }, message)
   }
+}
+
+/**
+ * Returns a fallback shell without its results, so that nothing in it can be outdated. A shell that shows some of them
+ * must be rendered again instead, but Next.js can fail to render an empty one.
+ */
+function emptyShell(shell: IncrementalEntry | undefined): IncrementalEntry | undefined {
+  if (shell?.value?.html !== '') return undefined
+  const { postponed } = shell.value
+  if (typeof postponed !== 'string') return shell
+  return { ...shell, value: { ...shell.value, postponed: filterResults(postponed, () => false) } }
 }
 
 function toHit(data: unknown, freshness: Freshness): Hit<unknown> | 'miss' {

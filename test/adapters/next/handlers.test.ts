@@ -65,13 +65,20 @@ function createBuild(builtAt = Date.now() - HOUR_MS): string {
   const files = {
     BUILD_ID: 'constant',
     'required-server-files.json': JSON.stringify({ config }),
-    'prerender-manifest.json': JSON.stringify({ notFoundRoutes: ['/draft', '/'], preview: { previewModeId: TOKEN } }),
+    'prerender-manifest.json': JSON.stringify({
+      notFoundRoutes: ['/draft', '/'],
+      preview: { previewModeId: TOKEN },
+      routes: { '/about': { initialExpireSeconds: 600 } },
+      dynamicRoutes: { '/shop/[id]': { fallbackExpire: 900 } },
+    }),
     'server/app/about.html': 'built',
     'server/app/about.rsc': 'payload',
     'server/app/about.segments/_tree.segment.rsc': 'tree',
     'server/app/about.meta': meta('/about', { headers: headers('about'), segmentPaths: ['/_tree', '/missing'] }),
     'server/app/[id].html': '',
     'server/app/[id].meta': meta('/[id]', { postponed: POSTPONED, headers: headers('layout') }, true),
+    'server/app/shop/[id].html': 'shell',
+    'server/app/shop/[id].meta': meta('/shop/[id]', { postponed: POSTPONED, headers: headers('layout') }, true),
     'server/app/feed.body': 'feed',
     'server/app/feed.meta': meta('/feed', { status: 201 }),
     'server/pages/old.html': 'old',
@@ -357,6 +364,32 @@ describe("the build's routes", () => {
   it('keep only the cached results that the tags of a fallback shell cover', async () => {
     const { a } = await openPair()
     expect(resultsIn(await a.request().get(keyOf('/[id]'), { ...PAGE, isFallback: true }))).toEqual(['logo', 'year'])
+  })
+
+  it.each<[string, string, (server: Awaited<ReturnType<typeof openServer>>) => Promise<void>]>([
+    ['a built page was revalidated', '/about', (it) => it.request().revalidateTag(['about', '_N_T_/about'])],
+    ['another page was revalidated', '/café', () => revalidatePath('/café')],
+    ["a built page's later render is lost", '/about', (it) => it.render('/about', page('new')).then(it.evict)],
+  ])('do not bring back their untagged results through a fallback shell when %s', async (_, path, outdate) => {
+    const { a, b } = await openPair()
+    const shell = (name: string) => b.request().get(keyOf(name), { ...PAGE, isFallback: true })
+    expect(await b.html('/new')).toBeUndefined()
+    expect(resultsIn(await shell('/shop/[id]'))).toEqual(['logo', 'year'])
+
+    await outdate(a)
+    expect(await b.html(path)).toBeUndefined()
+    expect(resultsIn(await shell('/[id]'))).toEqual([])
+    expect(await shell('/shop/[id]'), 'its HTML shows some of the results').toBeNull()
+  })
+
+  it('keep their `expire` while they are stale', async () => {
+    const { a } = await openPair()
+    await a.request().revalidateTag(['about', 'layout'], MAX)
+    const stale = [
+      await a.request().get(keyOf('/about'), PAGE),
+      await a.request().get(keyOf('/shop/[id]'), { ...PAGE, isFallback: true }),
+    ]
+    expect(stale.map((it) => it?.cacheControl?.expire)).toEqual([600, 900])
   })
 
   it('are kept when another build renders them again', async () => {
