@@ -15,12 +15,12 @@ import { isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
-import { findOrigin, moduleOf } from './origin.ts'
+import { findOrigin, markForSpreads, moduleOf, remember, spreadOrigins, type ValueOrigin } from './origin.ts'
 import { distinctForms, isRestoredFrom, outlineOf, withOrigin } from './outline.ts'
 import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
 import { knownStruct, range, struct } from './structs.ts'
-import { isRawTerm, structModule } from './terms.ts'
+import { atomFields, isBareMap, isRawTerm, structModule } from './terms.ts'
 import { term as anyTerm, canDecode, type Decode, type Encoding, type Type } from './type.ts'
 import { result } from './unions.ts'
 import { uri } from './uri.ts'
@@ -77,9 +77,19 @@ function inferFromValue(value: unknown): Type | undefined {
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
 export const decode: Decode = createDecode()
 
-/** Creates a {@link decode} that calls `onSuspect` whenever a term may not fit its type. */
-export function createDecode(onSuspect?: () => void): Decode {
+/**
+ * Creates a {@link decode}.
+ *
+ * @param onSuspect called whenever a term may not fit its type
+ * @param marksMaps whether the spreads of its maps go back like them. Objects for other packages must stay plain
+ */
+export function createDecode(onSuspect?: () => void, marksMaps = false): Decode {
   const convert = (term: Term, type?: Type): unknown => {
+    const value = convertOnly(term, type)
+    if (marksMaps && isPlainObject(value) && (isBareMap(term) || isList(term))) markForSpreads(value)
+    return value
+  }
+  const convertOnly = (term: Term, type?: Type): unknown => {
     if (type !== undefined && canDecode(type, term)) return type.decode(term, convert)
     if (type !== undefined) onSuspect?.()
     const inferred = inferFromTerm(term)
@@ -114,7 +124,8 @@ export class ValueEncoder implements Encoding {
     if (isTracked) this.#ancestors.add(value)
     try {
       const given = original === undefined && !isRawTerm(value) ? withOrigin(value, this) : value
-      return this.#convert(given ?? null, type === anyTerm ? undefined : type, original)
+      const declared = type === anyTerm ? undefined : type
+      return this.#convertSpread(given, declared, original) ?? this.#convert(given ?? null, declared, original)
     } finally {
       if (isNested) this.#steps.pop()
       if (isTracked) this.#ancestors.delete(value)
@@ -163,6 +174,31 @@ export class ValueEncoder implements Encoding {
 
   #path(): string {
     return this.#steps.map((step) => (typeof step === 'number' ? `[${step}]` : `.${step}`)).join('')
+  }
+
+  /** Converts a spread of a received map like that map. Returns undefined for other values. */
+  #convertSpread(value: unknown, declared: Type | undefined, replaced: Term): Term {
+    if (!isPlainObject(value) || isRestoredFrom(replaced, value)) return undefined
+    const sources = spreadOrigins(value)
+    const [first] = sources
+    if (first === undefined) return undefined
+
+    const convertLike = ({ term, type }: ValueOrigin): Term =>
+      this.#convert(remember({ ...value }, term, type), declared, replaced)
+    // A new key would become an atom, although it may be user input. A map with string keys can take any.
+    const hasStringKeys = isBareMap(first.term) && atomFields(first.term) === undefined
+    const received = hasStringKeys ? value : (decode(first.term, first.type) as object)
+    if (sources.length === 1 && Object.keys(value).every((key) => Object.hasOwn(received, key)))
+      return convertLike(first)
+    // In the position of a received map, that map says what its keys are.
+    if (sources.length === 1 && isBareMap(replaced)) return undefined
+
+    const term = this.#convert(value, declared, replaced)
+    if (sources.every((it) => equal(convertLike(it), term))) return term
+    throw this.error(
+      'this spread of a map from Elixir has gained keys, so its Elixir types are unknown. ' +
+        'Edit the received map in place, declare the type, or wrap the object in params() for string keys',
+    )
   }
 
   /** @param replaced the term that was received in this position of the enclosing value */

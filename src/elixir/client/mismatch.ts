@@ -3,7 +3,7 @@ import { warnOnce } from '../../base/options.ts'
 import { atomName } from '../../erlang/term/atom.ts'
 import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
 import { isBytes } from '../../erlang/term/type-guards.ts'
-import { createDecode, decode } from './convert.ts'
+import { createDecode } from './convert.ts'
 import { moduleAlias } from './names.ts'
 import type { PreparedCall } from './spec.ts'
 import { isInteger, structModule } from './terms.ts'
@@ -80,14 +80,13 @@ const reported = new Set<string>()
  */
 export function decodeResult(result: Term, call: PreparedCall, called: string): unknown {
   const type = call.clause.result
-  if (reported.has(called)) return decode(result, type)
 
   // The conversion notices a mismatch at no cost, so only a suspect result is searched.
   let isSuspect = false
   const value = createDecode(() => {
     isSuspect = true
-  })(result, type)
-  const mismatch = isSuspect ? findMismatch(result, type) : undefined
+  }, true)(result, type)
+  const mismatch = isSuspect && !reported.has(called) ? findMismatch(result, type) : undefined
   if (mismatch === undefined || wasPassedIn(mismatch, call)) return value
 
   reported.add(called)

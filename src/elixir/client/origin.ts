@@ -1,7 +1,9 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
+import { setLatest } from '../../base/maps.ts'
 import { labelOf, noteLabel, ORIGIN, origins } from '../../erlang/term/labeled-maps.ts'
+import { phash2Binary } from '../../erlang/term/phash2.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { type RecordMeta, readMeta } from './record-meta.ts'
@@ -77,7 +79,8 @@ export class ValueOrigin {
   }
 
   [inspect.custom](): string {
-    return `%${moduleAlias(structModule(this.#term) ?? '')}{}`
+    const module = structModule(this.#term)
+    return module === undefined ? 'Origin' : `%${moduleAlias(module)}{}`
   }
 }
 
@@ -85,6 +88,29 @@ export class ValueOrigin {
 export function remember<Value extends object>(value: Value, term: Term, type: Type): Value {
   origins.set(value, new ValueOrigin(term, type))
   return value
+}
+
+const MAX_SPREAD_MARKS = 1000
+
+/** One symbol for each recent set of keys, so that `{ ...a, ...b }` keeps both marks unless `b` replaces all of `a`. */
+const spreadMarks = new Map<number, symbol>()
+
+/** Repeats the origin of a map or a keyword list in a symbol property, because a spread copies nothing else. */
+export function markForSpreads(value: object): void {
+  const keys = Object.keys(value)
+  if (keys.length === 0) return
+  const hash = phash2Binary(keys.join(), 2 ** 32)
+  const mark = spreadMarks.get(hash) ?? Symbol('tsunagi.elixir')
+  setLatest(spreadMarks, hash, mark, MAX_SPREAD_MARKS)
+  Reflect.set(value, mark, origins.get(value))
+}
+
+/** The origins of the maps that were spread into a new object. Empty if the object is itself a map or a struct from Elixir. */
+export function spreadOrigins(value: object): ValueOrigin[] {
+  if ((findOrigin(value) ?? moduleOf(value)) !== undefined) return []
+  return Object.getOwnPropertySymbols(value)
+    .map((mark) => Reflect.get(value, mark))
+    .filter((it) => it instanceof ValueOrigin)
 }
 
 /**

@@ -2,11 +2,12 @@
 // `node.rpc` and in messages.
 import { rejectUnknownOptions, string } from '../../base/options.ts'
 import type { Term } from '../../erlang/term/term.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Precision } from './calendar.ts'
 import { toElixir, ValueEncoder } from './convert.ts'
 import { needsDefaults } from './defaults.ts'
 import { moduleAtomText } from './names.ts'
-import { moduleOf } from './origin.ts'
+import { moduleOf, spreadOrigins } from './origin.ts'
 import { copiedMeta } from './record-meta.ts'
 import { structParams } from './struct-params.ts'
 import { knownStruct } from './structs.ts'
@@ -24,7 +25,10 @@ export function keyword(options: object): Term {
  * @throws EncodeError (`ERR_ENCODE`) for a camelCase key in a struct's field that may be either an embed or a `:map`
  */
 export function params(values: object): Term {
-  return toElixir(values, moduleOf(values) === undefined ? t.params() : structParams)
+  // The spread of a received map would otherwise keep that map's form.
+  const data =
+    isPlainObject(values) && spreadOrigins(values).length > 0 ? Object.fromEntries(Object.entries(values)) : values
+  return toElixir(data, moduleOf(values) === undefined ? t.params() : structParams)
 }
 
 /** A float: `float(1)` is `1.0`. */

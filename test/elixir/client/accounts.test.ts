@@ -26,7 +26,7 @@ function testAccounts(call: RemoteCall): void {
   it('sends options as a keyword list, and converts each column', async () => {
     const users = await accounts.listUsers({ role: 'admin', pageSize: 5, since: new Date('2020-01-01') })
 
-    expect(users.map((user) => Object.fromEntries(Object.entries(user)))).toEqual([
+    expect(structuredClone(users)).toEqual([
       {
         id: '3f0c1a52-7e1b-4c57-9a55-0d1f4f6a8b11',
         email: 'al@example.com',

@@ -53,7 +53,7 @@ describeOtp(
     it('follows guards and recursive types', async () => {
       const leaf = { name: 'tea', subCategories: [] }
       expect(await catalog.double(2)).toBe(4)
-      expect(await catalog.first([{ born_at: new Date(5) }], null)).toEqual({ bornAt: new Date(5) })
+      expect(structuredClone(await catalog.first([{ born_at: new Date(5) }], null))).toEqual({ bornAt: new Date(5) })
       expect(await catalog.count({ name: 'all', subCategories: [{ name: 'hot', subCategories: [leaf] }] })).toBe(3)
       expect(await catalog.mirror(['node', ['node', 'leaf', 1, 'leaf'], 2, 'leaf'])).toEqual([
         'node',
@@ -68,7 +68,7 @@ describeOtp(
     it('converts results, maps, sets and opaque values', async () => {
       expect(await catalog.reserve(1)).toEqual({ ok: true, value: undefined })
       expect(await catalog.reserve(9)).toEqual({ ok: false, error: ['sold_out', 3] })
-      expect(await catalog.stock()).toEqual({ in_stock: 2 })
+      expect(structuredClone(await catalog.stock())).toEqual({ in_stock: 2 })
       expect(await catalog.prices()).toEqual(new Map([[1, 4]]))
       expect(await catalog.sameSet(new Set(['b', 'a']))).toBe(true)
       expect(await catalog.isStart(await catalog.start())).toBe(true)
