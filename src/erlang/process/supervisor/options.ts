@@ -38,8 +38,8 @@ export interface ChildOptions extends SpawnOptions {
   readonly restart?: Restart | undefined
   /**
    * How the supervisor stops the child. A number is a timeout in milliseconds: the child is sent a `shutdown` exit
-   * signal, and is killed if it is still running after the timeout. `'brutal_kill'` kills it immediately. Default 5000,
-   * or `Infinity` for a nested supervisor.
+   * signal, and is killed if it is still running after the timeout. A GenServer's `terminate` runs even without
+   * `trapExit`. `'brutal_kill'` kills the child immediately. Default 5000, or `Infinity` for a nested supervisor.
    */
   readonly shutdown?: number | 'brutal_kill' | undefined
   /**

@@ -6,7 +6,7 @@ import { Pid } from '../../term/identifiers.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../../term/term.ts'
 import { EXIT, ExitError, isCleanExit, KILL, KILLED, SHUTDOWN, toExitReason } from '../exit-reason.ts'
 import type { From } from '../from.ts'
-import { noReply, type ServerHandlers, type ServerSource } from '../gen-server.ts'
+import { GenServer, noReply, type ServerHandlers, type ServerSource } from '../gen-server.ts'
 import { link } from '../links.ts'
 import { LocalProcess, makeProcess } from '../local-process.ts'
 import { LocalServer } from '../local-server.ts'
@@ -314,7 +314,9 @@ export class SupervisorServer implements ServerHandlers {
     const isBrutal = shutdown === 'brutal_kill'
     if (!process.ended) {
       const ended = whenExited(process)
-      sendExit(this.#self, process.pid, isBrutal ? KILL : SHUTDOWN)
+      // OTP skips `terminate` unless the server traps exits, which would lose whatever that handler flushes.
+      if (!isBrutal && !process.trapExit && hasTerminate(process)) process.stopInOrder(SHUTDOWN)
+      else sendExit(this.#self, process.pid, isBrutal ? KILL : SHUTDOWN)
       const kill = (): void => sendExit(this.#self, process.pid, KILL)
       const hasLimit = !isBrutal && shutdown !== Number.POSITIVE_INFINITY
       const timer = hasLimit ? this.#self.clock.after(shutdown, kill) : undefined
@@ -463,4 +465,9 @@ class RestartIntensity {
     this.#times.push(now)
     return this.#times.length <= this.max
   }
+}
+
+function hasTerminate(process: LocalProcess): process is LocalServer {
+  const terminate = process instanceof LocalServer ? process.handlers.terminate : undefined
+  return terminate !== undefined && terminate !== GenServer.prototype.terminate
 }

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { createServer, get, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { deferred } from '../../../../src/base/wait.ts'
 import { GenServer, type ServerProcess } from '../../../../src/erlang/process/gen-server.ts'
 import type { Process } from '../../../../src/erlang/process/process.ts'
 import { redactedFields } from '../../../../src/erlang/process/redaction.ts'
@@ -347,10 +348,25 @@ describe('a supervisor', () => {
     expect(a.clock.pending).toBe(0)
   })
 
-  it('stops children that do not trap exits immediately, without terminate, as OTP does', async () => {
+  it("runs a child's terminate even if the child does not trap exits", async () => {
     const supervisor = await a.system.supervise({ children: [worker('a', { trapExit: false })] })
     await supervisor.close()
-    expect(events).toEqual(['+a'])
+    expect(events).toEqual(['+a', '-a'])
+    expect(a.log.messages('error')).toEqual([])
+  })
+
+  it('does not wait for a busy child that has no terminate, as OTP does not', async () => {
+    const busy = deferred<void>()
+    class Stuck extends GenServer {
+      override handleCast() {
+        busy.resolve()
+        return new Promise<void>(() => {})
+      }
+    }
+    const supervisor = await a.system.supervise({ children: [{ id: 'a', server: Stuck, name: 'stuck' }] })
+    a.system.cast('stuck', 1)
+    await busy.promise
+    await supervisor.close()
     expect(a.log.messages('error')).toEqual([])
   })
 
