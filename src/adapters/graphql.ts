@@ -1,4 +1,5 @@
 import { createRequire } from 'node:module'
+import { OptionError } from '../base/errors.ts'
 import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
@@ -29,18 +30,13 @@ export interface TsunagiPubSubOptions extends PubSubOptions {
  * await pubsub.publish('POSTED', { posted: { title: 'Hello' } })
  */
 export class TsunagiPubSub extends PubSubEngine {
-  readonly #opened: Promise<{
-    readonly node: TsunagiNode
-    readonly pubsub: PubSub
-    readonly discovered: Promise<boolean>
-  }>
+  readonly #opened: Promise<{ readonly pubsub: PubSub; readonly discovered: Promise<boolean> }>
   readonly #subscriptions = new Map<number, Subscription>()
   /** A broker routes events only to known subscribers, whereas the mesh sends every event to every node. */
   readonly #hasBroker: boolean
   /** Resolves when the other nodes on the mesh know of this one. */
   #introduced: Promise<unknown> | undefined
   #lastId = 0
-  #hasWarnedOfWildcard = false
   /** The most recent delivery and its parsed payload, which each subscriber copies because that is faster than parsing. */
   #last: { readonly delivery: Delivery; readonly payload: unknown } | undefined
 
@@ -52,11 +48,7 @@ export class TsunagiPubSub extends PubSubEngine {
     super()
     const { name, ...own } = withDefaults(options, { name: 'graphql', binaries: 'string' })
     this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
-    this.#opened = withNode(node, (node) => ({
-      node,
-      pubsub: node.pubsub(name, own),
-      discovered: node.discovered(),
-    }))
+    this.#opened = withNode(node, (node) => ({ pubsub: node.pubsub(name, own), discovered: node.discovered() }))
   }
 
   /** Resolves when the event has been sent. */
@@ -67,17 +59,10 @@ export class TsunagiPubSub extends PubSubEngine {
   }
 
   /** Resolves once the subscription is active, so that it receives later events from any node. */
-  async subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number> {
-    const { node, pubsub, discovered } = await this.#opened
-    // The base class drops `RedisPubSub`'s `pattern` option, so only the trigger reveals it.
-    if (!this.#hasWarnedOfWildcard && text(trigger).includes('*')) {
-      this.#hasWarnedOfWildcard = true
-      node.logger.warn(
-        { trigger },
-        'graphql: wildcard triggers are not supported, so "*" matches only itself. Use withFilter',
-      )
-    }
-
+  subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number>
+  async subscribe(trigger: string, onMessage: (payload: unknown) => void, options?: unknown): Promise<number> {
+    rejectPattern(options)
+    const { pubsub, discovered } = await this.#opened
     const id = ++this.#lastId
     const subscription = pubsub.subscribe<string | undefined>(text(trigger), {
       onMessage: (json, delivery) => {
@@ -102,6 +87,21 @@ export class TsunagiPubSub extends PubSubEngine {
     this.#subscriptions.get(id)?.close()
     this.#subscriptions.delete(id)
   }
+
+  // The inherited method would drop its options. It has the second name before graphql-subscriptions 3.
+  static {
+    const name = 'asyncIterableIterator' in PubSubEngine.prototype ? 'asyncIterableIterator' : 'asyncIterator'
+    Reflect.set(TsunagiPubSub.prototype, name, function (this: TsunagiPubSub, triggers: unknown, options?: unknown) {
+      rejectPattern(options)
+      return Reflect.get(PubSubEngine.prototype, name).call(this, triggers)
+    })
+  }
+}
+
+/** With `RedisPubSub`, this option makes `*` a wildcard. */
+function rejectPattern(options: unknown): void {
+  if (!Reflect.get(new Object(options), 'pattern')) return
+  throw new OptionError('pattern', true, '', 'TsunagiPubSub has no wildcard triggers. Use withFilter')
 }
 
 function copyJson(value: unknown): unknown {

@@ -1,9 +1,8 @@
 /** @module-tag slow */
 import { buildSchema, type ExecutionResult, parse, subscribe } from 'graphql'
 import { withFilter } from 'graphql-subscriptions'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { TsunagiPubSub } from '../../src/adapters/graphql.ts'
-import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -125,14 +124,17 @@ describeTools('the pub/sub for GraphQL subscriptions on NATS', ['nats-server'], 
   })
 })
 
-it('warns once that a wildcard trigger is taken literally', async () => {
+it('refuses the pattern option, and takes a star literally without it', async () => {
   await using cluster = await Cluster.create()
-  const warn = vi.fn()
-  const pubsub = new TsunagiPubSub(await cluster.start('a', { logger: { ...silentLogger, warn } }))
-  for (const trigger of ['posts', 'posts.*', 'users.*']) await pubsub.subscribe(trigger, () => {})
-  expect(warn.mock.calls.filter(([, text]) => text.includes('wildcard'))).toEqual([
-    [{ trigger: 'posts.*' }, expect.any(String)],
-  ])
+  const pubsub = new TsunagiPubSub(await cluster.start('a'))
+  await expect(pubsub.subscribe('posts.*', () => {}, { pattern: true })).rejects.toThrow('Use withFilter')
+  expect(() => pubsub.asyncIterableIterator('posts.*', { pattern: true })).toThrow('Use withFilter')
+
+  const received = deferred()
+  await pubsub.subscribe('posts.*', received.resolve, {})
+  await pubsub.publish('posts.1', 'matched')
+  await pubsub.publish('posts.*', 'literal')
+  expect(await received.promise).toBe('literal')
 })
 
 it('resolves a first subscription only when the other nodes send to it', async () => {
