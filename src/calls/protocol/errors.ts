@@ -303,8 +303,7 @@ function findClass(
   // An `RpcError` always describes the caller's own call.
   const candidates = [...new Set(listed)].filter((it) => it.prototype !== RpcError.prototype)
   const matches = names.map((name) => candidates.filter((it) => it.name === name)).filter((it) => it.length > 0)
-  // An empty name cannot choose between several nameless classes.
-  const listedClass = matches.find((it) => it.length === 1 || it[0]?.name !== '')?.[0]
+  const listedClass = matches.find((it) => it.length === 1)?.[0]
   const registered = findFirst(typeNames, (name) => types?.errorClass(name))
 
   const [type] = typeNames
@@ -348,9 +347,8 @@ function describeAmbiguity([first, second]: readonly ErrorClass[]): string | und
   if (first === undefined) return undefined
   const { name } = first
   if (second !== undefined) {
-    return name === ''
-      ? 'several classes have no name, as after minification, so an error arrives as none of them'
-      : `several classes are named ${name}, so an error always arrives as the first of them`
+    const problem = name === '' ? 'have no name, as after minification' : `are named ${name}`
+    return `several classes ${problem}, so an error arrives as none of them`
   }
   if (!isMinifiedName(name)) return undefined
   return `a class ${name === '' ? 'has no name' : `is named ${name}`}, as after minification, so an unrelated error can arrive as that class`

@@ -44,10 +44,10 @@ describe('a listed error class', () => {
     expect(warnings()).toEqual([expect.stringMatching(/an unrelated error.*startNode\(\{ types/)])
   })
 
-  it('wins over a later one with the same name, with a warning', () => {
+  it('is not chosen among several with the same name', () => {
     const { arrivesAs, warnings } = setUp()
     const [First, Second] = [named('NotFound'), named('NotFound')]
-    expect(arrivesAs(Second, [First, Second])).toBe(First)
+    expect(arrivesAs(Second, [First, Second])).toBe(Error)
     expect(warnings()).toEqual([expect.stringMatching(/several classes are named NotFound.*startNode\(\{ types/)])
   })
 
