@@ -11,7 +11,7 @@ const CLIENT_PARAMETERS =
 const TLS_FILES = new Map(Object.entries({ ssl_ca_certs: 'ca', ssl_certfile: 'cert', ssl_keyfile: 'key' }))
 const IS_OFF = /^(false|0|no|none|cert_none|disable)$/i
 /** The parameters with which any client configures TLS. */
-const TLS_PARAMETER = /ssl|tls|cert|verify|unauthorized/i
+const TLS_PARAMETER = /ssl|tls|secure|cert|verify|unauthorized/i
 
 /** The parameters with which other clients select a part of a server. */
 const FOREIGN_LOCATION = /^(prefix|key_?prefix|namespace|schema)$/i

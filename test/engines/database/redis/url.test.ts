@@ -30,12 +30,15 @@ it.each<[string, RedisStoreOptions, RegExp]>([
   expect(() => redis(`redis://:hunter2@127.0.0.1${rest}`, options)).toThrow(reason)
 })
 
-it.each(['sslmode=require', 'ssl_cert_reqs=required', 'ssl_ca_certs=ca.pem', 'ssl=false&ssl_certfile=me.pem'])(
-  'refuses a redis:// URL with ?%s, because the password would be sent in the clear',
-  (query) => {
-    expect(() => redis(`redis://:hunter2@127.0.0.1?${query}`)).toThrow('does not turn on TLS')
-  },
-)
+it.each([
+  'secure=true',
+  'sslmode=require',
+  'ssl_cert_reqs=required',
+  'ssl_ca_certs=ca.pem',
+  'ssl=false&ssl_certfile=me.pem',
+])('refuses a redis:// URL with ?%s, because the password would be sent in the clear', (query) => {
+  expect(() => redis(`redis://:hunter2@127.0.0.1?${query}`)).toThrow('does not turn on TLS')
+})
 
 it.each<[string, RedisStoreOptions]>([
   ['?sslmode=disable', {}],
