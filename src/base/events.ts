@@ -1,6 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import { withoutContext } from './async-context.ts'
-import { findSimilar, warnOnce } from './options.ts'
+import { OptionError } from './errors.ts'
+import { findSimilar } from './options.ts'
 import { AsyncQueue, type QueueOptions } from './queue.ts'
 import { nextTick } from './timers.ts'
 
@@ -42,14 +43,14 @@ interface Emitter {
 /** Node.js itself listens to these on any emitter, for example in `events.once`. */
 const GENERIC_EVENTS = ['error', 'newListener', 'removeListener']
 
-/** Warns about listeners that will never be called. `events` is a record so that the compiler keeps it complete. */
-export function warnAboutUnknownEvents<Events>(emitter: Emitter, what: string, events: Record<keyof Events, 1>): void {
+/** Refuses listeners that would never be called. `events` is a record so that the compiler keeps it complete. */
+export function rejectUnknownEvents<Events>(emitter: Emitter, what: string, events: Record<keyof Events, 1>): void {
   const newListener = (name: string | symbol): void => {
     if (typeof name !== 'string' || Object.hasOwn(events, name) || GENERIC_EVENTS.includes(name)) return
     const known = Object.keys(events)
     const similar = findSimilar(name, known)
     const hint = similar === undefined ? `its events are ${known.join(', ')}` : `did you mean ${similar}?`
-    warnOnce(`${what} has no event ${name} (${hint})`, 'TSUNAGI_UNKNOWN_EVENT')
+    throw new OptionError('event', name, '', `${what} has no event ${name} (${hint})`)
   }
   addListeners(emitter, { newListener })
 }

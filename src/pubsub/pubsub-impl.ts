@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { warnAboutUnknownEvents } from '../base/events.ts'
+import { rejectUnknownEvents } from '../base/events.ts'
 import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
 import { instance, integer, plainObject, rejectUnknownOptions, string, withDefaults } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
@@ -81,7 +81,7 @@ export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
     chosenLimits: RetainOptions = {},
   ) {
     super()
-    warnAboutUnknownEvents<PubSubEvents>(this, 'a pub/sub', {
+    rejectUnknownEvents<PubSubEvents>(this, 'a pub/sub', {
       dropped: 1,
       'subscriber-error': 1,
       'engine-up': 1,

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { channelWithoutContext } from '../base/async-context.ts'
 import { errorMessage, errorMessageWithName, OptionError, TsunagiError } from '../base/errors.ts'
-import { callSafely, EventHub, warnAboutUnknownEvents } from '../base/events.ts'
+import { callSafely, EventHub, rejectUnknownEvents } from '../base/events.ts'
 import { WRITES_ONLY_STATE } from '../base/internal-protocol.ts'
 import { boolean, fn as checkFunction, integer, rejectArgument, rejectUnknownOptions } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
@@ -94,7 +94,7 @@ export class StoreImpl extends EmittingValues implements Store {
     const computations = new Computations(core, (key, error) => this.#refreshFailed(key, error))
     super(core, computations, updates, '')
     this.#quorum = computations.quorum
-    warnAboutUnknownEvents<StoreEvents>(this, 'a store', {
+    rejectUnknownEvents<StoreEvents>(this, 'a store', {
       change: 1,
       loader: 1,
       failed: 1,

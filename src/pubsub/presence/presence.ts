@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { withoutContext } from '../../base/async-context.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { addListeners, warnAboutUnknownEvents } from '../../base/events.ts'
+import { addListeners, rejectUnknownEvents } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { boolean, integer, plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { until, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
@@ -122,7 +122,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   /** Use `pubsub.presence`. @throws TsunagiError `ERR_CLOSED`; `ERR_UNSUPPORTED` if the pub/sub has `publishOnly` */
   constructor(options: ResolvedPresenceOptions, host: PresenceHost, onClose: () => void) {
     super()
-    warnAboutUnknownEvents<PresenceEvents>(this, 'a presence', {
+    rejectUnknownEvents<PresenceEvents>(this, 'a presence', {
       join: 1,
       leave: 1,
       diff: 1,

@@ -1,5 +1,5 @@
 import { EventEmitter } from 'node:events'
-import { emit, warnAboutUnknownEvents } from '../../base/events.ts'
+import { emit, rejectUnknownEvents } from '../../base/events.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { Candidacy } from './candidacy.ts'
 import type { Holder } from './candidates.ts'
@@ -65,7 +65,7 @@ export class LeaderImpl extends EventEmitter<LeaderEvents> implements Leader {
 
   constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
     super()
-    warnAboutUnknownEvents<LeaderEvents>(this, 'a leader election', { change: 1 })
+    rejectUnknownEvents<LeaderEvents>(this, 'a leader election', { change: 1 })
     this.name = name
     this.#self = self
     this.#roles = roles

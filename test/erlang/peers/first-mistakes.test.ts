@@ -3,26 +3,19 @@
  * @module-tag slow
  */
 import { once } from 'node:events'
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import { createClient } from '../../../src/elixir/client/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import { Cluster } from '../../support/cluster.ts'
 
-it('warns once about each misspelled event', async () => {
+it('refuses a listener for a misspelled event', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
-  using emitWarning = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
 
   void once(node, 'close')
-  for (let i = 0; i < 2; i++) node.on('nodeUp' as 'nodeup', () => {})
-  node.store().once('changed' as 'change', () => {})
-  node.pubsub('Shop').on('message' as 'closed', () => {})
-
-  expect(emitWarning.mock.calls.map(([warning]) => warning)).toEqual([
-    'a node has no event nodeUp (did you mean nodeup?)',
-    'a store has no event changed (did you mean change?)',
-    expect.stringContaining('a pub/sub has no event message (its events are dropped, '),
-  ])
+  expect(() => node.on('nodeUp', () => {})).toThrow('a node has no event nodeUp (did you mean nodeup?)')
+  expect(() => node.store().once('changed', () => {})).toThrow('a store has no event changed (did you mean change?)')
+  expect(() => node.pubsub('Shop').on('message', () => {})).toThrow('has no event message (its events are dropped, ')
 })
 
 it("rejects a misspelled idempotent method of an Elixir module's client", async () => {

@@ -1,7 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
-import { Callbacks, emit, warnAboutUnknownEvents } from '../../../base/events.ts'
+import { Callbacks, emit, rejectUnknownEvents } from '../../../base/events.ts'
 import type { Limits } from '../../../base/limits.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { integer, rejectUnknownOptions } from '../../../base/options.ts'
@@ -152,7 +152,7 @@ export class PgScopeImpl extends EventEmitter<PgScopeEvents> implements PgScope 
 
   constructor(name: string, server: ScopeServer, limits: Limits, onClosed: () => void) {
     super()
-    warnAboutUnknownEvents<PgScopeEvents>(this, 'a pg scope', { join: 1, leave: 1, close: 1 })
+    rejectUnknownEvents<PgScopeEvents>(this, 'a pg scope', { join: 1, leave: 1, close: 1 })
     this.name = name
     this.#limits = limits
     this.#onClosed = onClosed
