@@ -299,7 +299,8 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     return this.#core.reports.monitors.open(options, this.#core.options.limits)
   }
 
-  pg(scope: string | Atom = 'pg'): PgScope {
+  pg(scope: string | Atom = 'pg', ignored?: never): PgScope {
+    rejectArgument(ignored, 'pg()', 'A scope has no options')
     this.#assertOpen()
     return this.#services.pg.scope(scope)
   }

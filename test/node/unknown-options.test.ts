@@ -42,13 +42,14 @@ it('an unknown option of a call, a process or a term is rejected, with the name 
   expect(() => parse('[1]', wrong('flots'))).toThrow('did you mean floats?')
 })
 
-it('so are options for a message or a monitor, which take none', async () => {
+it('so are options for a message, a monitor or a pg scope, which take none', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
   const server = await node.start({ handleCast: () => {} }, { name: 'sink' })
   const options = { timeout: 100 }
 
   expect(() => node.rpcCast(node.name, 'm', 'f', [], options)).toThrow('rpcCast() does not take')
+  expect(() => node.pg('scope', options)).toThrow('pg() does not take')
   expect(() => server.cast(1, options)).toThrow('cast() does not take')
   const self = await spawnIdle(node)
   expect(() => self.monitor('sink', options)).toThrow('monitor() does not take')
