@@ -46,6 +46,17 @@ interface Reconnecting {
   readonly offset: string
 }
 
+interface Claim {
+  readonly claimed: ClaimReply
+  /** This log's private messages after this position concern the session, but `claimed` does not include them. */
+  readonly position?: number
+  /**
+   * Whether the session comes from another server. It then cannot recover if one of those messages addresses it. Servers
+   * often forward one source with `local` events, and nothing says which of them are the same as the owner's.
+   */
+  readonly hasMoved?: boolean
+}
+
 /**
  * Connection state recovery on any server. A client either gets exactly the events that it missed, or a new session.
  *
@@ -206,12 +217,12 @@ export class ClientRecovery {
       claim = await this.#claim(pid, offset)
     }
 
-    const { claimed, position } = claim
+    const { claimed, position, hasMoved } = claim
     if (!claimed || claimed === 'connected') return undefined
     if (!(await this.#host.peers.reachAll()) || log.gaps !== gaps || this.#state === 'offline') return undefined
 
     const clock = parseClock(claimed.offset)
-    const current = catchUp(log, claimed.session, mergeClocks(clock, log.unrelatedTo(clock, position)))
+    const current = catchUp(log, claimed.session, mergeClocks(clock, log.unrelatedTo(clock, position)), hasMoved)
     if (current === undefined) return undefined
 
     const { session } = current
@@ -249,21 +260,25 @@ export class ClientRecovery {
     if (rooms.size > 0) void socket.join([...rooms])
   }
 
-  /** Takes a session from its owner. This log's private messages after `position` are not included. */
-  async #claim(pid: string, offset: string): Promise<{ readonly claimed: ClaimReply; readonly position: number }> {
+  /** Takes a session from its owner. */
+  async #claim(pid: string, offset: string): Promise<Claim> {
     const { peers } = this.#host
 
     while (this.#state === 'serving') {
       const own = this.release(pid, offset)
-      const { position } = this.log
-      if (own !== null) return { claimed: own, position }
+      if (own !== null) return { claimed: own, position: this.log.position }
 
+      const askedAt = monotonicNow()
       const reply = await peers.claim(pid, offset)
-      if (reply !== null) return { claimed: reply, position }
+      if (reply === false || reply === 'connected') return { claimed: reply }
+      if (reply !== null) {
+        const awaySince = Math.min(askedAt, monotonicNow() - reply.awayMs)
+        return { claimed: reply, position: this.log.positionAt(awaySince), hasMoved: true }
+      }
       if (this.#custody.isInTransit(pid)) await pauseBriefly()
-      else if (!this.#custody.has(pid)) return { claimed: null, position }
+      else if (!this.#custody.has(pid)) return { claimed: null }
     }
-    return { claimed: false, position: 0 }
+    return { claimed: false }
   }
 
   /** Releases what has expired, at most ten times per `maxDisconnectionDuration`. */

@@ -46,6 +46,12 @@ export interface RestoredSession {
   readonly offset: string
 }
 
+/** A session that its owner has given up. */
+export interface ReleasedSession extends RestoredSession {
+  /** The time since its connection ended. */
+  readonly awayMs: number
+}
+
 /** How far a client has read a connection. Undefined if its offset does not belong to that connection. */
 export function positionOf({ initialOffset, log, start }: ConnectionHistory, offset: string): number | undefined {
   const first = parseClock(start).get(log) ?? 0

@@ -1,6 +1,6 @@
 import { every, systemClock, type Timer } from '../../base/clock.ts'
 import { type AdapterMessage, HANDOVER, MessageType } from './messages.ts'
-import type { RestoredSession } from './missed-events.ts'
+import type { ReleasedSession } from './missed-events.ts'
 
 /** Socket.IO's own limit for requests between servers. */
 const CLAIM_TIMEOUT_MS = 5_000
@@ -12,7 +12,7 @@ const MAX_TICK_MS = 1000
  * The session; false if its owner cannot restore it; `connected` if the owner still considers the client connected; or
  * null from a server that does not own it.
  */
-export type ClaimReply = RestoredSession | false | 'connected' | null
+export type ClaimReply = ReleasedSession | false | 'connected' | null
 
 interface PeerServer {
   readonly node: string

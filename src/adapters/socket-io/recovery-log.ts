@@ -115,6 +115,11 @@ export class RecoveryLog {
     return this.position - this.#entries.length
   }
 
+  /** The position of the last message that was appended before `time`. */
+  positionAt(time: number): number {
+    return this.evicted + this.#entries.findLastIndex(({ at }) => at < time) + 1
+  }
+
   last(sender: string): number {
     return this.#senders.get(sender)?.last ?? 0
   }

@@ -1,7 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { monotonicNow } from '../../base/timers.ts'
-import { catchUp, type RestoredSession, resume, type SuspendedSession } from './missed-events.ts'
+import { catchUp, type ReleasedSession, resume, type SuspendedSession } from './missed-events.ts'
 import type { RecoveryLog } from './recovery-log.ts'
 import { formatClock, mergeClocks, parseClock, type VectorClock } from './vector-clock.ts'
 
@@ -86,10 +86,12 @@ export class SessionCustody {
   }
 
   /** Gives up a session, whether or not it can be restored. */
-  take(pid: string, offset: string): RestoredSession | undefined {
+  take(pid: string, offset: string): ReleasedSession | undefined {
     const held = this.#held.get(pid)
     this.drop(pid)
-    return held !== undefined && this.#isValid(held) ? resume(this.#log, held.suspended, offset) : undefined
+    if (held === undefined || !this.#isValid(held)) return undefined
+    const restored = resume(this.#log, held.suspended, offset)
+    return restored && { ...restored, awayMs: monotonicNow() - held.savedAt }
   }
 
   drop(pid: string): void {

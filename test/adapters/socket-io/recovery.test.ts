@@ -3,7 +3,8 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { setImmediate } from 'node:timers/promises'
 import { Server } from 'socket.io'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { ClientRecovery } from '../../../src/adapters/socket-io/client-recovery.ts'
 import { createAdapter } from '../../../src/adapters/socket.io.ts'
 import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
 import { parseClock } from '../../../src/adapters/socket-io/vector-clock.ts'
@@ -216,6 +217,24 @@ describe('a saved session', () => {
     scene.b.io.local.emit('lost')
     await scene.b.stop('gracefully')
     expect(await scene.connect(scene.c)).toBe(false)
+  })
+
+  it('fails on another server that has emitted a local event meanwhile, which may repeat one of the first', async () => {
+    await using scene = await begin()
+    scene.b.io.local.emit('earlier')
+    await scene.network.settle()
+    await scene.disconnect()
+    scene.b.io.local.to('elsewhere').emit('unrelated')
+    expect([await scene.connect(scene.b), scene.client.received]).toEqual([true, ['hello']])
+
+    await scene.disconnect()
+    const { release } = ClientRecovery.prototype
+    // The new server emits while the old one is handling its request for the session.
+    using _ = vi.spyOn(ClientRecovery.prototype, 'release').mockImplementation(function (...args) {
+      scene.a.io.local.emit('forwarded')
+      return release.apply(this, args)
+    })
+    expect(await scene.connect(scene.a)).toBe(false)
   })
 
   it('survives a request that the client has acknowledged, but not one that it has missed', async () => {
