@@ -1,8 +1,7 @@
 import type { Clock, Timer } from '../../../base/clock.ts'
 import { abortable, deferred } from '../../../base/wait.ts'
-import type { NotifyClient } from '../../../cluster/strategies/postgres-client.ts'
+import { type NotifyClient, TOO_MANY_CONNECTIONS } from '../../../cluster/strategies/postgres-client.ts'
 
-const TOO_MANY_CONNECTIONS = '53300'
 /** How long a pooler may hold the question back before it counts as exhausted. */
 const POOLER_QUEUE_MS = 1500
 
