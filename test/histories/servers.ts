@@ -1,6 +1,7 @@
 import { execFile } from 'node:child_process'
 import { appendFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { startPgBouncer } from '../engines/database/pgbouncer.ts'
 import { PostgresServer } from '../support/postgres-server.ts'
@@ -8,6 +9,9 @@ import { RedisCluster } from '../support/redis-cluster.ts'
 import { RedisServer } from '../support/redis-server.ts'
 
 const run = promisify(execFile)
+
+/** Long enough for every node to try a primary that has only a part of a store. */
+const CLOSED_SLOT_MS = 2000
 
 /** Captures a server's state, and returns a function that takes the server back to it. */
 type Capture = () => Promise<() => Promise<unknown>>
@@ -42,7 +46,7 @@ export interface Shards {
    * @param isolate cuts the primary's address off, and returns a function that waits for a while and then reconnects it
    */
   isolatePrimary(store: string, isolate: (address: string) => () => Promise<void>): Promise<void>
-  /** Kills the primary once `keys` of the store's keys have left it, and repairs the cluster after `pause`. */
+  /** Kills the primary once `keys` of the store's keys have left it. After `pause`, one repair stops halfway, and another succeeds. */
   crashInMigration(store: string, keys: number, pause: () => Promise<unknown>): Promise<void>
 }
 
@@ -181,8 +185,9 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
           const successor = await cluster.replicaOf(migration.source)
           await replace(migration.source)
           await pause()
-          await cluster.deleteDuplicates(store, migration.target, successor)
-          await cluster.repair(migration.target)
+          await cluster.closeSlot(store, successor)
+          await sleep(CLOSED_SLOT_MS)
+          await cluster.repair(store, successor, migration.target)
           await cluster.recover()
           // The crashed primary follows whichever shard claims its last slot, which can be the migration's target.
           await cluster.follow(migration.source, successor)

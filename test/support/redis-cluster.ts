@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import { read } from '../docs/pages.ts'
 import { freePort } from './otp.ts'
 import { RedisServer, type RedisServerOptions } from './redis-server.ts'
 
@@ -148,23 +149,16 @@ export class RedisCluster implements AsyncDisposable {
     else await server[how]()
   }
 
-  /** Deletes the keys of a store that a migration's target has, although their deletion never reached the source's replica. */
-  async deleteDuplicates(store: string, target: RedisServer, owner: RedisServer): Promise<void> {
-    const slot = await this.#slotOf(store)
-    const keysOn = async (server: RedisServer) =>
-      (await server.command('cluster', 'getkeysinslot', slot, '1000')).split('\n').filter(Boolean)
-    const owned = await keysOn(owner)
-    for (const key of await keysOn(target)) if (owned.includes(key)) await target.session('asking', `del ${key}`)
+  /** Makes a slot's owner forget its migration, as `redis-cli --cluster fix` does before it moves the keys back. */
+  async closeSlot(store: string, owner: RedisServer): Promise<void> {
+    await expectOk(owner, 'cluster', 'setslot', await this.#slotOf(store), 'stable')
   }
 
-  /** Ends an interrupted migration as `docs/operate/redis-cluster.md` says. @param primary a primary that is up */
-  async repair(primary: RedisServer): Promise<void> {
-    const flags = ['--cluster-fix-with-unreachable-masters', '--cluster-yes']
-    // The exit status also reflects what was wrong before the repair.
-    const output = await primary
-      .command('--cluster', 'fix', this.addressOf(primary), ...flags)
-      .catch(({ stdout }) => stdout)
-    if (!output.includes('Fixing open slot') || output.includes('Target key exists')) throw new Error(output)
+  /** Finishes an interrupted migration with the manual's script. */
+  async repair(store: string, owner: RedisServer, importer: RedisServer): Promise<void> {
+    const script = /^#!\/bin\/sh -e\n[^`]*/m.exec(read('docs/operate/redis-cluster.md'))?.[0] as string
+    const addresses = [owner, importer].flatMap(({ address, port }) => [address, `${port}`])
+    await owner.run('sh', '-ec', script, 'sh', await this.#slotOf(store), ...addresses)
   }
 
   async recover(): Promise<void> {

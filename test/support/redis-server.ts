@@ -61,20 +61,13 @@ export class RedisServer implements AsyncDisposable {
 
   /** Runs a command with `redis-cli`, and returns its output. */
   async command(...words: readonly string[]): Promise<string> {
-    return (await this.#cli(words)).stdout.trim()
+    return this.run('redis-cli', '-h', this.address, '-p', `${this.port}`, ...words)
   }
 
-  /** Runs several commands on one connection. */
-  async session(...lines: readonly string[]): Promise<void> {
-    const running = this.#cli([])
-    running.child.stdin?.end(lines.join('\n'))
-    await running
-  }
-
-  #cli(words: readonly string[]) {
-    const { within = [] } = this.#options
-    const [file, ...args] = [...within, 'redis-cli', '-h', this.address, '-p', `${this.port}`, ...words]
-    return promisify(execFile)(file as string, args)
+  /** Runs a program in the server's network, and returns its output. */
+  async run(...words: readonly string[]): Promise<string> {
+    const [file, ...args] = [...(this.#options.within ?? []), ...words]
+    return (await promisify(execFile)(file as string, args)).stdout.trim()
   }
 
   /** Repeats a command until its output matches. */

@@ -17,6 +17,8 @@ export interface LiveNodes {
   readonly replicas: ReplicaVerdict
   /** The servers of each other shard, primary first. A new shard is listed even before it has any slots. */
   readonly otherShards: readonly (readonly ClusterNode[])[]
+  /** The slots that the asked server is importing key by key. */
+  readonly importedSlots: readonly number[]
   /** The slots that the asked server was importing from a primary that has died since. */
   readonly abandonedSlots: readonly number[]
 }
@@ -42,13 +44,14 @@ export async function readLiveNodes(server: Client): Promise<LiveNodes | undefin
   const others = [...new Set(live.map(({ shard }) => shard))].filter((shard) => shard !== ownShard)
   const failed = nodes.filter(({ flags }) => flags.includes('fail')).map(({ id }) => id)
   const imports = [...String(reply).matchAll(/\[(\d+)-<-(\w+)\]/g)]
+  const importedSlots = imports.map(([, slot]) => Number(slot))
   const abandonedSlots = imports.flatMap(([, slot, source = '']) => (failed.includes(source) ? Number(slot) : []))
 
   // A replacement can have the address of the dead server that the cluster still remembers.
   const inUse = live.flatMap(addressesOf)
   const failedAddresses = nodes.filter(({ id }) => failed.includes(id)).flatMap(addressesOf)
   const replicas = { live: serversOf(ownShard).length, dead: failedAddresses.filter((it) => !inUse.includes(it)) }
-  return { replicas, otherShards: others.map(serversOf), abandonedSlots }
+  return { replicas, otherShards: others.map(serversOf), importedSlots, abandonedSlots }
 }
 
 function addressesOf({ host, hostname, port }: ClusterNode): string[] {

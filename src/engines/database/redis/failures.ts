@@ -13,8 +13,9 @@ const REJECTED =
 /** Redis appends the position to an error that a script has raised. */
 const RAISED_IN_SCRIPT = /user_script:\d+|\bscript: /
 
-export const MIGRATION_ADVICE =
-  "a store's slot is migrating. If the resharding was interrupted, run redis-cli --cluster fix"
+export const REPAIR_ADVICE =
+  'finish the migration as in docs/operate/redis-cluster.md, not with redis-cli --cluster fix'
+export const MIGRATION_ADVICE = `a store's slot is migrating. If the resharding was interrupted, ${REPAIR_ADVICE}`
 
 const COLON_ADVICE =
   "The URL's login has no colon, so it was sent as a password. For a user without a password, write " +

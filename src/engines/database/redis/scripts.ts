@@ -3,7 +3,8 @@
 // A store's keys start with `tsunagi:{NAME}`. A record is four big-endian doubles (version, stale time, expiry time and
 // owner, with 0 for none), followed by the value.
 //
-//   (no suffix)            hash         `format`, `id`, `version`, and `live:`, `commit:` and `channel:` for each session
+//   (no suffix)            hash         `format`, `id`, `version`, and `live:`, `commit:` and `channel:` for each session.
+//                                       On a cluster, also `keys` and `lostAt`
 //   :entries               hash         the record of each key
 //   :keys, :expiries       sorted set   the keys, by name and by expiry time
 //   :changes               sorted set   by version: a 32-bit ordinal, a 32-bit key length, the key and its record
@@ -239,6 +240,7 @@ if own.serial >= request.serial then return 'TRYAGAIN the heartbeat was overtake
 if stored and request.joined > 0 then
   local lastCommit = tonumber(string.match(redis.call('HGET', meta, 'commit:' .. session) or '0', '^%d+'))
   if lastCommit < request.commit or isBehind(own, request.heartbeat, request.cursor) then return 0 end
+  if own.joined <= tonumber(redis.call('HGET', meta, 'lostAt') or 0) then return 0 end
   -- A deletion by pattern can remove the values or their index and leave the sessions.
   local node = ${luaString(NODE_PREFIX)} .. session
   local isIntact = read(node) and redis.call('ZSCORE', index, node)
@@ -397,4 +399,47 @@ export const SCRIPTS = {
   liveSessions: LIVE_SESSIONS,
   changes: CHANGES,
   touch: TOUCH,
+}
+
+/** The reply of a script that has not started, because the store has fewer keys than after its last write. */
+export const KEYS_MISSING = 'TRYAGAIN some keys of the store are missing'
+
+/** Keys only leave a shard during a migration, so their number shows whether all are there. */
+const COUNT_KEYS = `
+local function countKeys()
+  local meta = KEYS[1]
+  local names = redis.call('HKEYS', meta .. ':sessions')
+  for i, id in ipairs(names) do names[i] = meta .. ':owned:' .. id end
+  return redis.call('EXISTS', meta .. ':entries', meta .. ':keys', meta .. ':expiries', meta .. ':changes',
+    meta .. ':sessions', meta .. ':watches', unpack(names))
+end
+local expectedKeys = tonumber(redis.call('HGET', KEYS[1], 'keys'))`
+
+/** Makes a script run only on a whole store. A store without a count may be new, or its main hash may have moved. */
+function requiringAllKeys(script: string): string {
+  const [shebang = '', ...body] = script.split('\n')
+  const recount =
+    "local count = countKeys()\nif count ~= expectedKeys then redis.call('HSET', KEYS[1], 'keys', count) end"
+  return `${shebang}${COUNT_KEYS}
+if not expectedKeys or countKeys() < expectedKeys then return redis.error_reply('${KEYS_MISSING}') end
+local reply = (function() ${body.join('\n')}
+end)()
+${shebang.includes('no-writes') ? '' : recount}
+return reply`
+}
+
+/** Accepts a store as it is, once no other shard has its keys. Any that are missing are lost, which rewinds all sessions. */
+const ADOPT = `#!lua flags=allow-oom${FIND_RESTRICTION}
+local restriction = findRestriction(KEYS[1])
+if restriction then return redis.error_reply('ERR ' .. restriction) end
+${COUNT_KEYS}
+local count = countKeys()
+if count < (expectedKeys or 0) then redis.call('HSET', KEYS[1], 'lostAt', redis.call('HGET', KEYS[1], 'version')) end
+if count ~= expectedKeys then redis.call('HSET', KEYS[1], 'keys', count) end`
+
+/** The scripts for a cluster, where a primary can have only a part of a store. See `split-store.ts`. */
+export const CLUSTER_SCRIPTS = {
+  ...Object.fromEntries(Object.entries(SCRIPTS).map(([name, script]) => [name, requiringAllKeys(script)])),
+  touch: TOUCH,
+  adopt: ADOPT,
 }

@@ -123,7 +123,7 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
         const write = store.put('k', 1, { ttl: 3_600_000, ...WAIT })
         write.catch(() => {})
         do {
-          await expect(store.get('other', { timeout: 200 })).rejects.toThrow(/slot is migrating.*--cluster fix/)
+          await expect(store.get('other', { timeout: 200 })).rejects.toThrow(/slot is migrating.*redis-cluster\.md/)
         } while (await migration.moveKey())
         await migration.finish()
 

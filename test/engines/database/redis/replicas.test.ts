@@ -214,40 +214,4 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
       }, EVENTUALLY)
     })
   })
-
-  describeTools(`a cluster of ${program} whose primary dies during a migration`, [program], () => {
-    it.for([
-      ['its values', /:(entries|owned)/],
-      ['all its keys', /./],
-    ] as const)('serves no store that has lost %s, until the cluster is repaired', async ([, moved]) => {
-      await using servers = await RedisCluster.start({ program, settings })
-      await using nodes = await readyStores([redis(servers.url)], SHOP)
-      const [store] = nodes.stores
-      await store.increment('invoices', 100)
-      await holdLock(store, 'job')
-
-      const migration = await servers.beginMigration('a')
-      while (await migration.moveKey(moved));
-      const replica = await servers.replicaOf(migration.source)
-      await servers.replicate(migration.source)
-      await servers.fail(migration.source)
-      await replica.waitFor(/^master/, 'role')
-      await replica.waitFor(/cluster_state:ok/, 'cluster', 'info')
-
-      const late = (await nodes.cluster.add()).store({ ...SHOP, engine: redis(replica.url) })
-      const calls = [
-        late.lock('job', BRIEFLY),
-        store.increment('invoices', 1, { timeout: 10_000 }),
-        late.ready({ timeout: 10_000 }),
-      ]
-      const [failed, explained] = [{ status: 'rejected' }, { message: expect.stringContaining('--cluster fix') }]
-      expect(await Promise.allSettled(calls)).toMatchObject([failed, { reason: explained }, { reason: explained }])
-
-      await servers.repair(replica)
-      const read = () => late.get('invoices', { consistent: true }).catch(() => 'refused')
-      await expect.poll(read, EVENTUALLY).toBe(100)
-      await vi.waitFor(() => store.put('k', 1), EVENTUALLY)
-      for (const node of nodes.cluster.nodes) expect(node.conditions.has('store-rewound')).toBe(false)
-    })
-  })
 }
