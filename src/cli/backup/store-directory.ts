@@ -39,19 +39,26 @@ export function findImportDirectory(path: string, store: string): string {
 /**
  * Copies a store's latest data, even while nodes are writing to it. One node can open the copy alone.
  *
+ * @param directory a `process-N` folder selects its history, which the other folders may have continued since
  * @param scratch the directory of the copy
  * @throws TsunagiError `ERR_BACKUP`; StoreError `ERR_STORE_SPLIT` if no folder has the writes of all others
  */
 export async function copyStoreData(directory: string, store: string, scratch: string): Promise<void> {
-  const originals = await copyFolders(directory, scratch)
-  if (originals.size === 0) throw backupError(`there is no store in ${directory}: check the path and --store`)
+  const [first, ...others] = foldersWithData(directory)
+  if (first === undefined) throw backupError(`there is no store in ${directory}: check the path and --store`)
 
+  const isFolder = others.length === 0 && /^process-\d+$/.test(basename(directory))
+  const originals = await copyFolders(isFolder ? dirname(directory) : directory, scratch)
   const originalOf = (path: string): string => originals.get(path) as string
-  const covering = readCoveringCopy([...originals.keys()])
+  const copies = [...originals.keys()]
+  const own = isFolder ? copies.find((it) => originalOf(it) === first) : undefined
+  const covering = readCoveringCopy(copies, own)
   if (covering?.contents.saved === undefined) throw backupError(`the files in ${directory} are damaged or empty`)
   const { contents, path, rivals } = covering
   if (rivals.length > 0) {
-    throw divergedError(store, directory, [path, ...rivals].map(originalOf))
+    if (own === undefined) throw divergedError(store, directory, [path, ...rivals].map(originalOf))
+    const later = folderUrl(dirname(directory), originalOf(rivals[0] as string))
+    process.stderr.write(`${printable(later)} has later data of another history. The export lacks it\n`)
   }
 
   const isTornEnd = contents.gap === undefined && contents.invalid?.isIncomplete

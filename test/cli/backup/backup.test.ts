@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { cpSync, readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { BackupFile } from '../../../src/cli/backup/backup-file.ts'
 import { atom, Float, tuple } from '../../../src/erlang/term/index.ts'
@@ -10,7 +10,7 @@ import type { Store } from '../../../src/store/store.ts'
 import { storeInternals } from '../../../src/store/store-impl.ts'
 import type { StoreOptions } from '../../../src/store/store-options.ts'
 import { Cluster } from '../../support/cluster.ts'
-import { Home, runHere } from '../support.ts'
+import { Home, runCommand, runHere } from '../support.ts'
 
 const OLD = 'old@127.0.0.1'
 const NEW = 'new@127.0.0.1'
@@ -324,6 +324,53 @@ describe('a file: URL', () => {
     for (const folder of ['process-1', 'process-2']) {
       expect(await succeed('export', `file:${home.path}/first/${folder}`)).toContain('exported 1 key')
     }
+  })
+
+  it.each([0, 1])(
+    'exports the latest writes through either folder of a shared directory (%i stops first)',
+    async (n) => {
+      const directory = join(home.path, 'shared')
+      const stores = [await open('first', { directory }), (await cluster.join('second')).store({ directory })]
+      const [early, late] = n === 0 ? stores : stores.toReversed()
+      await stores[1].ready(wait)
+      await early.put('first', 1, { durability: 'all', ...wait })
+      await early.close()
+      await late.put('second', 2, wait)
+      await late.close()
+
+      for (const folder of ['process-1', 'process-2']) {
+        expect(await succeed('export', `file:${directory}/${folder}`)).toContain('exported 2 keys')
+      }
+    },
+  )
+
+  it('exports a split copy, although another folder has the store that replaced it', async () => {
+    const directory = join(home.path, 'shared')
+    const away = join(home.path, 'away')
+    const before = await open('before', { directory })
+    await before.put('both', 1)
+    await before.close()
+    cpSync(directory, away, { recursive: true, filter: (path) => basename(path) !== 'copy' })
+    const split = await open('left', { directory })
+    await split.put('split', 1)
+    await split.close()
+
+    const recovered = (await cluster.start('new')).store({ directory: away })
+    await expect.poll(() => recovered.status.missing, wait).toContain('tsunagi store recover')
+    expect(await runCommand(['store', 'recover', NEW, '--yes', '--store', 'tsunagi_store'], cluster)).toMatchObject({
+      code: 0,
+    })
+    await recovered.put('recovered', 1, wait)
+    await recovered.close()
+    cpSync(away, join(directory, 'process-2'), { recursive: true })
+
+    const { code, error } = await run('export', `file:${directory}/process-1`)
+    expect([code, error]).toEqual([0, expect.stringContaining(`file:${directory}/process-2 has later data`)])
+    expect(
+      readFileSync(file, 'utf8')
+        .match(/(?<="key":")\w+/g)
+        .sort(),
+    ).toEqual(['both', 'split'])
   })
 
   it("refuses to guess whether a new directory with the store's name is the store's own", async () => {

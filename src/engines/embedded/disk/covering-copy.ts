@@ -69,6 +69,29 @@ export function* findCoveringCopy(folders: readonly Folder[], reader: ValueReade
   return { path, contents, rivals: rivalsOf(chosen).map((rival) => rival.path) }
 }
 
+/**
+ * Finds the latest folder that has every write of `own`, which may be `own` itself. The rivals are the still later ones.
+ * Even in one store, those are no substitute: a write that was never committed looks like one that a split copy has made.
+ */
+export function* findContinuation(
+  own: string,
+  folders: readonly Folder[],
+  reader: ValueReader,
+): Steps<CoveringCopy | undefined> {
+  const saved = (yield* readUnlessDamaged(own, reader))?.saved
+  if (saved === undefined) return undefined
+
+  const { lastPersistent } = summarize(saved)
+  const rivals: string[] = []
+  for (const { path } of yield* sortByLastEntry(folders, reader)) {
+    const contents = yield* readUnlessDamaged(path, reader)
+    if (contents?.saved === undefined) continue
+    if (path === own || summarize(contents.saved).vector.covers(lastPersistent)) return { path, contents, rivals }
+    rivals.push(path)
+  }
+  return undefined
+}
+
 /** Within one store, the later log has every committed entry. A recovery overrides the store that it replaces. */
 function supersedes(copy: ReplicaMeta['copy'], storeId: string | undefined): boolean {
   return storeId !== undefined && (copy?.storeId === storeId || copy?.replaces.includes(storeId) === true)
@@ -117,7 +140,7 @@ function hasSetAsideChanges({ entries, state }: Saved): boolean {
   return keys.size > 0
 }
 
-/** The argument of `tsunagi store export` or `import` that selects exactly one folder of a store's directory. */
+/** The argument of `tsunagi store export` or `import` that selects the history in one folder of a store's directory. */
 export function folderUrl(directory: string, path: string): string {
   return shellWord(`file:${path === directory ? join(path, FIRST_FOLDER) : path}`)
 }
@@ -127,7 +150,7 @@ function shellWord(text: string): string {
   return process.platform === 'win32' ? `"${text}"` : `'${text.replaceAll("'", "'\\''")}'`
 }
 
-/** The command that exports one folder, without the others of its directory. */
+/** The command that exports one folder's history, without the other histories in its directory. */
 export function exportCommand(store: string, directory: string, path: string): string {
   return `\`tsunagi store export ${folderUrl(directory, path)} FILE --store ${shellWord(store)}\``
 }

@@ -4,16 +4,17 @@ import type { ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { Saved } from '../replication/log/actions.ts'
 import { Table } from '../replication/log/table.ts'
 import { runToEnd } from '../sliced-task.ts'
-import { type CoveringCopy, findCoveringCopy } from './covering-copy.ts'
+import { type CoveringCopy, findContinuation, findCoveringCopy } from './covering-copy.ts'
 import { Disk } from './disk.ts'
 import { inspectFolder } from './folders.ts'
 
 /** A reader for values that are copied but never decoded. */
 const reader: ValueReader = { read: () => ({ value: undefined, shared: false }) }
 
-/** Like {@link findCoveringCopy}, but reads all folders at once, and decodes no value. */
-export function readCoveringCopy(paths: readonly string[]): CoveringCopy | undefined {
-  return runToEnd(findCoveringCopy(paths.map(inspectFolder), reader))
+/** Like {@link findCoveringCopy}, or with `own` like {@link findContinuation}, but never yields, and decodes no value. */
+export function readCoveringCopy(paths: readonly string[], own?: string): CoveringCopy | undefined {
+  const folders = paths.map(inspectFolder)
+  return runToEnd(own === undefined ? findCoveringCopy(folders, reader) : findContinuation(own, folders, reader))
 }
 
 /**

@@ -28,5 +28,5 @@ export function inspectFolder(path: string): Folder {
   return { ...record, path, hasData: !record.isDiscarded && Disk.hasData(path) }
 }
 
-/** The name under which `tsunagi store export` and `import` take the first folder itself, without the others. */
+/** The name under which `tsunagi store export` and `import` take the first folder, rather than the whole directory. */
 export const FIRST_FOLDER = 'process-1'

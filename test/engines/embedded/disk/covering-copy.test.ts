@@ -4,6 +4,7 @@ import { describe, expect, it } from 'vitest'
 import {
   describeSplit,
   divergedError,
+  findContinuation,
   findCoveringCopy,
   folderUrl,
   hasUnfinishedMerge,
@@ -94,6 +95,29 @@ describe('the covering copy', () => {
     const paths = await writeFolders([{}])
     mkdirSync(join(paths[0], '1.table'))
     expect(() => find(paths)).toThrow()
+  })
+})
+
+it.each<[string, FolderSpec[], chosen: number, rivals: number[]]>([
+  ['a later folder with its writes', [{ log: ['1a', ['1a', NONE]] }, { log: ['1a', '2b'] }], 1, []],
+  ['itself if it is the latest', [{ log: ['1a', '2b'] }, { log: ['1a'] }], 0, []],
+  ['itself if it is from 1.x and has diverged', [{ log: ['1a', '1a'] }, { log: ['1a', '2b'] }], 0, [1]],
+  [
+    'itself if it has diverged within a store',
+    [
+      { log: ['1a'], storeId },
+      { log: ['2b'], storeId },
+    ],
+    0,
+    [1],
+  ],
+  ['the latest folder of its own side', [{ log: ['1a'] }, { log: ['1a', '1a'] }, { log: ['2b'] }], 1, [2]],
+  ['not a damaged folder', [{ log: ['1a'] }, { log: ['1a', '2b'], isDamaged: true }], 0, []],
+])("a folder's continuation is %s", async (_title, folders, chosen, rivals) => {
+  const paths = await writeFolders(folders)
+  expect(runToEnd(findContinuation(paths[0], paths.map(inspectFolder), reader))).toMatchObject({
+    path: paths[chosen],
+    rivals: rivals.map((i) => paths[i]),
   })
 })
 
