@@ -2,13 +2,20 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, readdirSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
+import { inspect } from 'node:util'
+import { Queue } from 'bullmq'
 import { describe, expect, it } from 'vitest'
+import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
+import { decode } from '../../src/erlang/term/index.ts'
+import { Actor } from '../../src/index.ts'
 import type { Store } from '../../src/store/index.ts'
 import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { blocksOf } from './pages.ts'
+import { runBlock } from './run-block.ts'
 
 const WAIT = { timeout: 30_000 }
 const names = ['a', 'b', 'c']
@@ -83,3 +90,43 @@ describe('the backup procedure of docs/operate/backups.md', () => {
     }
   })
 })
+
+it('the comparison of two exports shows the values, actor state and jobs that one of them lacks', async () => {
+  class Cart extends Actor {
+    state = { items: [] }
+    add(item) {
+      this.state.items.push(item)
+    }
+  }
+  using folder = new Folder()
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  await node.hostActors({ Cart })
+  const queue = new Queue('mails', { connection: node }, createTsunagiBackend)
+  const stores = ['tsunagi_store', 'tsunagi_actor_store', 'bullmq']
+
+  for (const [customer, file] of [
+    ['ada', 'running.jsonl'],
+    ['grace', 'split.jsonl'],
+  ]) {
+    await node.store().put(`order:${customer}`, { customer })
+    await node.actor('Cart', customer).add({ customer })
+    await queue.add('welcome', { customer })
+    for (const store of stores) {
+      const args = ['store', 'export', node.name, join(folder.path, store + file), '--store', store]
+      expect(await runCommand(args, cluster)).toMatchObject({ code: 0 })
+    }
+  }
+  await queue.close()
+
+  for (const store of stores) {
+    let output = ''
+    await runBlock('docs/operate/backups.md', 'compare.mjs', {
+      console: { dir: (value, options) => (output += inspect(value, options)) },
+      open: (file) => open(join(folder.path, store + file)),
+      decode,
+    })
+    expect(output).toMatch(/customer\W+grace/)
+    expect(output).not.toMatch(/customer\W+ada/)
+  }
+}, 60_000)
