@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
 import { ONLY_FOR_SERVICE, WRITES_ONLY_STATE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { explainStall } from '../../base/process-stall.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
 import type { Service, ServiceClient, StartService, Store, StoreOptions } from '../../store/index.ts'
@@ -215,10 +216,12 @@ export class QueueClient {
   }
 
   #timeoutError(timeoutMs: number): TsunagiError {
-    const why =
+    const missing = this.#node.stores().find(({ name }) => name === STORE_NAME)?.status.missing
+    const server =
       this.#service.node === undefined
         ? `no reachable process serves them${(this.#service as ServiceClientImpl).describeHolder() ?? ''}`
         : `${this.#service.node} serves them`
+    const why = explainStall(timeoutMs) ?? (missing ? `the store ${STORE_NAME} rejects writes: ${missing}` : server)
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }
 

@@ -344,7 +344,7 @@ export class PendingRequests {
 
   #timeoutError(timeout: number): Error {
     const { name } = this.#context
-    const { diskRefusal, loader, status } = this.#replica
+    const { diskRefusal, loader, status, voters } = this.#replica
     const { directoryProblem, missing } = status
     if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     if (directoryProblem !== undefined) return new StoreError(directoryProblem.code, directoryProblem.message)
@@ -353,7 +353,8 @@ export class PendingRequests {
       const message = `the store ${name} did not answer within ${Math.round(timeout)} ms`
       return new TsunagiError('ERR_TIMEOUT', stall === undefined ? message : `${message}: ${stall}`)
     }
-    const why = missing ?? stall ?? 'it is still electing a loader'
+    const among = voters.names.size > 1 ? `, and needs answers from most of ${[...voters.names].sort().join(', ')}` : ''
+    const why = missing ?? stall ?? `it is still electing a loader${among}`
     return new StoreError(
       'ERR_NO_QUORUM',
       `the store ${name} accepted no write within ${Math.round(timeout)} ms: ${why}`,

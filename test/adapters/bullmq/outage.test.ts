@@ -35,3 +35,13 @@ it('waitUntilFinished outlasts an outage, and rejects only to its caller', async
   await events.close()
   await setImmediate()
 })
+
+it('a timeout says that the store of the queues has no quorum', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a', { clock })
+  const connection = { node, members: [node.name, 'b@127.0.0.1'] }
+  const queue = new Queue('mails', { connection, skipMetasUpdate: true }, createTsunagiBackend)
+  await expect.poll(() => node.stores()[0]?.status.missing, { timeout: 20_000 }).toContain('b@127.0.0.1')
+  await expect(queue.getJobCounts()).rejects.toThrow(/the store bullmq rejects writes: waiting for b@127.0.0.1/)
+  await node.close()
+})

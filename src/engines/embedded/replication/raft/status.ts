@@ -8,6 +8,7 @@ import type { Leader } from './leader.ts'
 import type { ReplicaState } from './replica-state.ts'
 
 const RECOVER_ADVICE = 'Start them with their directories. If they are gone for good, run `tsunagi store recover NODE`'
+const JOINING_RECOVERED = 'it has been recovered, and this node has yet to join it'
 
 interface Context extends ReplicaState {
   readonly election: Election
@@ -32,6 +33,8 @@ export class ReplicaStatus {
   /** The replica has been ready, so it no longer waits for a promotion. */
   #wasReady = false
   #lackedQuorumAt = Number.NEGATIVE_INFINITY
+  /** The store that this copy was last seen in, and when. A recovery gives the store a new id. */
+  #lastStore = { id: '', at: Number.NEGATIVE_INFINITY }
 
   constructor(replica: Context) {
     this.#replica = replica
@@ -42,7 +45,14 @@ export class ReplicaStatus {
     // The time counts from when the loss is noticed, or a process that was frozen would give up as soon as it resumes.
     this.#leaderlessSince = this.isLeaderlessFor(0) ? (this.#leaderlessSince ?? now) : undefined
     if (this.lacksQuorum) this.#lackedQuorumAt = now
+    if (!this.#hasJustEnteredRecovery) this.#lastStore = { id: this.#replica.storeId ?? '', at: now }
     this.#wasReady ||= this.ready
+  }
+
+  /** The copy has entered a recovered store, whose leader needs a moment to reach it. */
+  get #hasJustEnteredRecovery(): boolean {
+    const { copy, now, options } = this.#replica
+    return copy.replaces.includes(this.#lastStore.id) && now - this.#lastStore.at < options.lease
   }
 
   /** Whether the replica is up to date and can submit writes. */
@@ -105,7 +115,10 @@ export class ReplicaStatus {
   get missing(): string | undefined {
     if (this.#replica.lineage.split !== undefined || !this.isLeaderlessFor(0)) return this.#replica.lineage.split
 
-    const [stranger] = [...this.#replica.handshake.strangers].find(([, hello]) => hello?.storeId !== undefined) ?? []
+    const { handshake, storeId = '' } = this.#replica
+    const [stranger, hello] = [...handshake.strangers].find(([, hello]) => hello?.storeId !== undefined) ?? []
+    if (hello?.replaces.includes(storeId) || this.#hasJustEnteredRecovery) return JOINING_RECOVERED
+
     const other =
       stranger === undefined ? '' : `. ${stranger} has another history of this store, and stores never merge`
     const reason = this.#explainNoLeader()
@@ -139,7 +152,11 @@ export class ReplicaStatus {
     }
     const others = [...voters.names].filter((name) => name !== options.self).sort()
     if (others.length === 0) return 'this node is the only voter, and has not saved its new term. Check its disk'
-    return `too few of the voters ${others.join(', ')} respond. Check their machines, the network and their disks, or look for a blocked process`
+    const who =
+      others.length === 1
+        ? `the voter ${others[0]} is connected, but does not respond`
+        : `the voters ${others.join(', ')} are connected, but too few of them respond`
+    return `there is no quorum, because ${who}. Check the machines, the network and the disks, or look for a blocked process`
   }
 
   /** Why writes are rejected while there is no leader. Undefined if they should wait for a leader. */

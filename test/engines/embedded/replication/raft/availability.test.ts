@@ -37,7 +37,9 @@ describe('the reason why a node is not ready', () => {
     const a = without(startVoter(), 'c')
     expect(a.replica.status.missing).toBeUndefined()
     a.wait(5000)
-    expect(a.replica.status.missing).toMatch(/^too few of the voters b respond/)
+    expect(a.replica.status.missing).toMatch(
+      /^there is no quorum, because the voter b is connected, but does not respond\./,
+    )
   })
 
   it('names the last leader if only this node has lost it', () => {
@@ -50,6 +52,19 @@ describe('the reason why a node is not ready', () => {
     const a = without(startVoter(), 'c')
     a.receive('b', hello('b', { storeId: 'other' }))
     expect(a.replica.status.missing).toMatch(/no quorum without b, c.* b has another history/)
+  })
+
+  it('does not advise a recovery while this node is joining a recovered store', () => {
+    const a = without(startVoter(), 'c')
+    const recovered = { storeId: 'recovered', replaces: [a.replica.storeId] }
+    a.receive('b', hello('b', recovered))
+    expect(a.replica.status.missing).toBe('it has been recovered, and this node has yet to join it')
+
+    a.replica.copy.enter(recovered)
+    a.disconnect('b')
+    expect(a.replica.status.missing).toBe('it has been recovered, and this node has yet to join it')
+    a.wait(5000)
+    expect(a.replica.status.missing).toMatch(/^there is no quorum without/)
   })
 })
 
