@@ -52,4 +52,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} is not ready'
-          description: Fewer nodes are connected than readyNodes requires, or the node is stuck while leaving.
+          description: Run tsunagi status. A store may have no quorum or be split, too few nodes may be connected for readyNodes, or the node may be stuck while leaving.

@@ -37,11 +37,14 @@ const SYNCED = atom('synced')
 export function list(target: string, options: CliNodeOptions): Promise<void> {
   return withCliNode(target, options, async (cliNode, node) => {
     const { stores } = await fetchInventory(cliNode, node, options.timeout)
-    const rows = stores.map(({ name, size, engine, keep, loader }) => [
+    const rows = stores.map(({ name, size, serviceKeys, engine, keep, loader, missing }) => [
       name,
-      keep === 'none' ? 'keys not counted' : count(size, 'key'),
+      keep === 'none'
+        ? 'keys not counted'
+        : count(size, 'key') + (serviceKeys ? `, and ${serviceKeys} in services` : ''),
       engine,
       `loader ${loader ?? '–'}`,
+      ...(missing === null ? [] : [`may be outdated: ${missing.split('. ')[0]}`]),
     ])
     const found = stores.map(({ name, size, engine, role, loader }) => ({ name, size, engine, role, loader }))
     report(options, { node, stores: found }, rows.length === 0 ? `${node} has no store` : columns(rows))

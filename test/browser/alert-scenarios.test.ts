@@ -61,6 +61,7 @@ describeTools('the first line of the dashboard and of tsunagi status names the r
     await scenario.expectHeadline(/3 nodes, fully connected/)
     frozen.kill('SIGSTOP')
     await scenario.expectStatus(/b is not responding/, a)
+    expect((await scenario.status([a])).text).toMatch(/^2 nodes are up/m)
     frozen.kill('SIGCONT')
     await scenario.expectStatus(HEALTHY, a)
   })

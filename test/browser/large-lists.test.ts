@@ -165,6 +165,7 @@ describeTools('the dashboard of three nodes with one short name and long lists',
     await viewer.goTo('store')
     await sees(viewer.verdict.filter({ hasText: /not accepting writes.*no quorum without/ }))
     await sees(viewer.main.getByText(`${NAMES[2]} is missing`))
+    await sees(viewer.main.getByRole('cell', { name: 'no loader' }))
     await sees(viewer.main.getByText(`tsunagi store recover ${NAMES[0]}`))
     expect(await viewer.violations()).toEqual([])
 

@@ -149,5 +149,5 @@ it('does not pass while a connection between two reachable nodes carries no data
   await sleep(UNRESPONSIVE_AFTER_MS)
   const outcome = await runCommand(['status', b.name], cluster)
   expect(outcome).toMatchObject({ code: 1, text: expect.stringContaining('Split: a | b') })
-  expect(outcome.text).toContain('They are not all connected to each other')
+  expect(outcome.text).toContain('2 nodes are up in a cluster without a name, which is split')
 })

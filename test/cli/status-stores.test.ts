@@ -1,5 +1,5 @@
 /** @module-tag long */
-import { mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, expect, it } from 'vitest'
@@ -63,6 +63,22 @@ it('names the missing voter of a store without a quorum, and a command that reco
   expect(await status(node)).toMatchObject({ code: 0 })
 }, 120_000)
 
+it('does not take the holder of a service from a store without a quorum', async () => {
+  const a = await start('a')
+  a.store.service('stock', () => ({ handleCall: () => 1 }))
+  await a.node.service('stock').call({})
+  const b = await start('b', 'a')
+  await b.store.ready()
+  await a.store.put('key', 1, { durability: 'all' })
+  // The copy is what a crash would leave.
+  cpSync(join(root, 'a'), join(root, 'restarted'), { recursive: true, filter: (path) => !path.includes('lock') })
+  await Promise.all([a.node.close(), b.node.close()])
+
+  const { node } = await start('restarted')
+  const { problems, services } = JSON.parse((await status(node, '--json')).text)
+  expect([problems[0]?.kind, services]).toEqual(['store', []])
+}, 120_000)
+
 it('names the node that keeps a store from being founded', async () => {
   await cluster.start('other', { cookie: 'another' })
   const { node } = await start('a', 'other')
@@ -104,6 +120,8 @@ it('lists the voters, and leads with a lost quorum, which one command repairs in
   await Promise.all(stores.map((store) => store.put('key', 1, { durability: 'all', timeout: 30_000 })))
 
   const [a, b, c] = nodes
+  stores[0].service('stock', (state) => ({ handleCall: () => void state.set('tea', 1) }))
+  await a.service('stock').call({})
   expect((await status(a)).text).toContain(
     `bullmq, tsunagi_store: 3 voters on 1 machine, does not survive losing one machine\n    ${members.join(', ')}`,
   )
@@ -112,6 +130,9 @@ it('lists the voters, and leads with a lost quorum, which one command repairs in
   const { problems, quorums, text } = JSON.parse((await status(a, '--json')).text)
   expect(text).toMatch(/^2 stores are not accepting writes: bullmq, tsunagi_store \(there is no quorum without b@.*c@/)
   expect(quorums[0].voters.map(({ isConnected }) => isConnected)).toEqual([true, false, false])
+  expect((await runCommand(['store', 'list', a.name], cluster)).text).toMatch(
+    /^bullmq +1 key, and [1-9]\d* in services .* may be outdated: there is no quorum without b@/,
+  )
 
   const recovered = await runCommand([...problems[0].command.split(' ').slice(1), '--yes'], cluster)
   expect(recovered).toMatchObject({

@@ -355,6 +355,7 @@ export function fakeView(shown: Scene): View {
           },
           outage: null,
           size: 3,
+          serviceKeys: 0,
           nodes: [SELF, HARU].map((name) => ({
             node: name,
             role: name === SELF ? 'loader' : 'follower',

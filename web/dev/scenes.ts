@@ -38,7 +38,7 @@ function problem(kind: ProblemKind, what: string, more: Partial<Problem>): Probl
 
 const lost = problem('lost', 'fuyu is lost', {
   reason: 'it was killed or crashed',
-  advice: 'Restart it. If it was removed permanently, dismiss the loss.',
+  advice: 'Look for the cause in its log, and restart it. If it was removed permanently, dismiss the loss.',
   command: `tsunagi status --dismiss ${FUYU}`,
   nodes: [FUYU],
   dismissible: [FUYU],

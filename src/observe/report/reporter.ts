@@ -19,6 +19,7 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
+import { storeInternals } from '../../store/store-impl.ts'
 import {
   type LinkReport,
   type NodeReport,
@@ -423,9 +424,12 @@ function storeReport(store: Store): Draft<StoreReport> {
   const roles = [...store.roles].sort((a, b) => Number(a.kind === 'lock') - Number(b.kind === 'lock'))
   const queues = queueCounters.get(store)?.()
   const { code = '' } = (failure?.cause ?? {}) as NodeJS.ErrnoException
+  const internals = storeInternals(store)
+  const hiddenKeys = keep === 'none' ? 0 : internals.core.engine.status().size - status.size
 
   return {
     ...status,
+    serviceKeys: Math.max(0, hiddenKeys - internals.roles.size - functions.length),
     name,
     engine,
     server: server?.address,

@@ -34,7 +34,7 @@ const ALL = {
     level: 'alarm',
     one: (node) => `${node} is lost`,
     many: (count) => `${count} nodes are lost`,
-    advice: 'Restart it. If it was removed permanently, dismiss the loss.',
+    advice: 'Look for the cause in its log, and restart it. If it was removed permanently, dismiss the loss.',
     command: dismissCommand,
     clears: 'when it reconnects or the loss is dismissed',
     // A process manager usually restarts the node within seconds.

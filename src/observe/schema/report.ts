@@ -293,6 +293,8 @@ const store = fields({
   /** The `keep` option. With `none`, `size` is 0. */
   keep: maybe(text(10)),
   ...storeStatusFields,
+  /** The keys that hold the state of services, such as queues. `size` leaves them out. */
+  serviceKeys: maybe(count),
   members: list(REPORT_LIMITS.names, nodeName),
   /** See `EngineStatus.voters`. */
   voters: maybe(list(REPORT_LIMITS.names, fields({ node: nodeName, machine: text(60), isConnected: flag }))),

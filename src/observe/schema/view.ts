@@ -468,7 +468,7 @@ export interface StoreView {
   readonly remote: boolean
   /** Whether the store is open on this node. */
   readonly here: boolean
-  /** The loader that most nodes report; null if none is known. */
+  /** The loader that most responding nodes report; null if none is known. */
   readonly loader: string | null
   readonly epoch: number
   /** The configured voters; empty if none are configured. */
@@ -481,6 +481,9 @@ export interface StoreView {
    * The number of keys that have a value. `Observatory.page` lists the keys outside namespaces; values are never shown.
    */
   readonly size: number
+  /** The keys that hold the state of services, such as queues. `size` leaves them out. */
+  readonly serviceKeys: number
+  /** The responding nodes that have the store open. */
   readonly nodes: readonly StoreNode[]
   /** By name; at most 100. */
   readonly functions: readonly FunctionView[]

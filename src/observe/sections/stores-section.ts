@@ -1,6 +1,7 @@
 import type { ClusterModel } from '../model/cluster-model.ts'
-import { createNameFormatter, type Finding } from '../problems/finding.ts'
+import { createNameFormatter, type Finding, isCurrent } from '../problems/finding.ts'
 import { findQuorum } from '../problems/quorum-margin.ts'
+import { findSilence } from '../problems/silent-links.ts'
 import { findStoreProblems, groupOpenStores } from '../problems/store-problems.ts'
 import { PROBLEM_DEFINITIONS } from '../schema/problem-kinds.ts'
 import type { StoreReport } from '../schema/report.ts'
@@ -14,8 +15,11 @@ export function buildStores(model: ClusterModel): StoresView {
   const groups = groupByName(model, (node) => node.reports.stores)
   const open = groupOpenStores(model)
   const findings = findStoreProblems(model, createNameFormatter(model))
+  const { unresponsive } = findSilence(model)
+  // The last report of a silent node describes the store as it was before the outage.
+  const responds = ({ node }: Part<StoreReport>): boolean => isCurrent(node) && !unresponsive.has(node.name)
   const stores = groups.slice(0, MAX_STORES).map(([name, parts]) => ({
-    ...buildStore(name, parts),
+    ...buildStore(name, parts.some(responds) ? parts.filter(responds) : parts),
     quorum: findQuorum(model, open.get(name) ?? []),
     outage: describeOutage(name, findings),
   }))
@@ -53,6 +57,7 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): Omit<Sto
     epoch: Math.max(0, ...parts.map(({ part }) => part.epoch)),
     members: first?.members ?? [],
     size: first?.size ?? 0,
+    serviceKeys: first?.serviceKeys ?? 0,
     nodes: parts.map(({ node, part: { counts, epoch, loader, role, sequence, size } }) => {
       return { node: node.name, role, loader, epoch, sequence, size, ...counts }
     }),

@@ -40,6 +40,18 @@ describe('the margin of a quorum', () => {
     expect(rows.map(({ samples }) => [...samples(from)][0][1])).toEqual([2, 0])
   })
 
+  it('takes neither the loader nor a role from the last reports of silent nodes', () => {
+    const cluster = new FakeCluster()
+    cluster.full('a@h', 'b@h', 'c@h')
+    for (const name of ['b@h', 'c@h'])
+      cluster.report(name, ['a@h'], { stores: [store('jobs', 'xyz', { role: 'follower' })] })
+    const links = ['b@h', 'c@h'].map((to) => ({ to, silentSince: cluster.now }))
+    cluster.lasting(() =>
+      cluster.report('a@h', links, { stores: [store('jobs', 'xyz', { role: 'joining', loader: null })] }),
+    )
+    expect(buildStores(cluster.model).stores).toMatchObject([{ loader: null, nodes: [{ node: 'a@h' }] }])
+  })
+
   it('is exported for embedded stores only', () => {
     const from = { stores: [{ name: 'embedded', voters: votersOn('wxyZ') }, { name: 'postgres' }], silentPeers: [] }
     const rows = METRIC_ROWS.filter(({ name }) => /voter|survives/.test(name))

@@ -74,19 +74,21 @@ export class Layout {
         this.bodies.set(name, { name, side: 0, angle: 0, ...this.#entry(index, names.length) })
     }
 
-    this.#divide(beyond)
+    this.#divide(beyond, upright)
     this.#simulation.nodes([...this.bodies.values()])
     this.#shapeForces(names.length, edges, upright)
     if (first || reducedMotion.matches) this.#rest()
     else this.#simulation.alpha(0.35).restart()
   }
 
-  #divide(beyond: ReadonlySet<string>): void {
+  #divide(beyond: ReadonlySet<string>, upright: boolean): void {
     for (const side of [-1, 1]) {
       const bodies = [...this.bodies.values()].filter(({ name }) => beyond.has(name) === side > 0)
+      // A pair that points at the other side would have overlapping links.
+      const turn = bodies.length === 2 && !upright ? Math.PI / 2 : 0
       for (const [index, body] of bodies.entries()) {
         body.side = beyond.size === 0 ? 0 : side
-        body.angle = (index / bodies.length) * 2 * Math.PI + (side > 0 ? 0 : Math.PI)
+        body.angle = (index / bodies.length) * 2 * Math.PI + (side > 0 ? 0 : Math.PI) + turn
       }
     }
   }

@@ -94,7 +94,7 @@ function Hits({ text }: { readonly text: string }) {
           <NoMatches
             page={page}
             title="No process, topic, actor or key has this name"
-            hint="Keys in namespaces are never searched."
+            hint="Locks, jobs and keys in namespaces are not searched. The Store page can filter locks."
           />
         }
       />

@@ -32,10 +32,10 @@ const COLUMNS: readonly Column<StoreNode>[] = [
   {
     id: 'role',
     label: 'Role',
-    cell: ({ role }) => <Badge tone={TONES[role]}>{role}</Badge>,
+    cell: ({ role }) => <Badge tone={TONES[role]}>{role === 'joining' ? 'no loader' : role}</Badge>,
     value: ({ role }) => role,
   },
-  number('size', 'Keys', 'Keys with a value on this node'),
+  number('size', 'Keys', 'Keys with a value on this node, without those of services and queues'),
   {
     id: 'hits',
     minor: true,

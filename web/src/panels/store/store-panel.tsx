@@ -43,10 +43,10 @@ export function StorePanel() {
       <Tabs
         label="Stores"
         value={current.name}
-        tabs={sorted.map(({ name, queues, size }) => ({
+        tabs={sorted.map(({ name, queues, serviceKeys, size }) => ({
           value: name,
           label: name,
-          count: size || queues.length,
+          count: size || queues.length || serviceKeys,
         }))}
         onChange={(name) => setSelected(name === first.name ? '' : name)}
       >
@@ -64,13 +64,16 @@ export function StorePanel() {
 }
 
 function Facts({ store }: { readonly store: StoreView }) {
-  const { engine, server, remote, loader, epoch, size, members, queues } = store
+  const { engine, server, remote, loader, epoch, size, serviceKeys, members, queues } = store
   return (
     <p class="badges">
       <Badge tone="indigo">engine: {engine}</Badge>
       {server !== null && <Badge tone="indigo">{server}</Badge>}
       {queues.length > 0 && <Badge>{plural(queues.length, 'queue')}</Badge>}
-      {(size > 0 || queues.length === 0) && <Badge>{remote ? 'values stay in the server' : plural(size, 'key')}</Badge>}
+      {(size > 0 || queues.length + serviceKeys === 0) && (
+        <Badge>{remote ? 'values stay in the server' : plural(size, 'key')}</Badge>
+      )}
+      {serviceKeys > 0 && <Badge>{plural(serviceKeys, 'key')} in services</Badge>}
       <Badge tone={loader === null ? 'bad' : 'good'}>
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
       </Badge>
