@@ -61,6 +61,8 @@ describe('tsunagi store recover', () => {
       code: 0,
       text: expect.stringMatching(/^recovered tsunagi_store from the log of c@127.0.0.1, without a@.* may be lost$/),
     })
+    // Two of five members cannot take their votes back, so the second must not wait for that.
+    await d.store.ready()
     await d.store.put('third', 3)
     expect(await Promise.all(['first', 'second'].map((key) => d.store.get(key)))).toEqual([1, 2])
 

@@ -85,6 +85,8 @@ export class ReplicaStatus {
 
     if (isFixed) return wanted.some(({ name }) => name === options.self)
     if (wanted.some((voter) => copy.is(voter))) return true
+    // After a recovery, the members get their votes only once most of them are back.
+    if (this.#lacksMostMembers) return false
     return wanted.length < 3 && (options.durable || !wanted.some(({ isDurable }) => isDurable))
   }
 
@@ -182,10 +184,14 @@ export class ReplicaStatus {
 
   /** Whether writes should fail rather than wait. The proof of an exit, or an inheritance, can restore a quorum. */
   get #hasGivenUp(): boolean {
-    const { cache, lease, members } = this.#replica.options
-    const connected = members?.filter((name) => this.#replica.isConnected(name))
-    if (members !== undefined && 2 * (connected?.length ?? 0) <= members.length) return true
+    const { cache, lease } = this.#replica.options
+    if (this.#lacksMostMembers) return true
     return (this.#replica.storeId !== undefined || cache !== undefined) && this.isLeaderlessFor(2 * lease)
+  }
+
+  get #lacksMostMembers(): boolean {
+    const { members } = this.#replica.options
+    return members !== undefined && 2 * members.filter((it) => this.#replica.isConnected(it)).length <= members.length
   }
 
   // Leaving
