@@ -10,7 +10,7 @@
  *
  * Nothing here enables async hooks, which slow down every promise in the process.
  */
-import { AsyncResource } from 'node:async_hooks'
+import { AsyncLocalStorage, AsyncResource } from 'node:async_hooks'
 import { type Channel, channel } from 'node:diagnostics_channel'
 
 /** Calls `work` synchronously in a particular context. */
@@ -51,6 +51,18 @@ export function bindContext<Args extends unknown[], T>(callback: (...args: Args)
   const inContext = captureContext()
   return (...args) => inContext(() => callback(...args))
 }
+
+/** The code under a lock, a singleton or a service, whose writes are fenced. */
+export interface RoleScope {
+  /** Adds this scope to the current context. */
+  run<T>(work: () => T): T
+}
+
+/**
+ * The innermost scope of the calling code. Only the store sets it. It is the one context that a process inherits from the
+ * code that starts it, because that process is part of the role's work.
+ */
+export const roleScopes = new AsyncLocalStorage<RoleScope>()
 
 /** Opens a diagnostics channel for events that belong to no request. */
 export function channelWithoutContext(name: string): Pick<Channel, 'hasSubscribers' | 'publish'> {

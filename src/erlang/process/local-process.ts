@@ -1,4 +1,4 @@
-import { channelWithoutContext, withoutContext } from '../../base/async-context.ts'
+import { channelWithoutContext, type RoleScope, roleScopes, withoutContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
 import { OptionError } from '../../base/errors.ts'
 import { boolean, rejectArgument, rejectSecondArgument, rejectUnknownOptions } from '../../base/options.ts'
@@ -72,10 +72,18 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     this.terms = options.terms
     this.#startedAtSeconds = Math.trunc(table.clock.now() / 1000)
     this.#dropped = options.overflow === 'drop' ? 0 : undefined
+    const scope = roleScopes.getStore()
+    if (scope !== undefined) this.#ensureRelations().scope = scope
     table.add(this)
   }
 
   // Internal interface.
+
+  /** Calls the process's code in no request's context, but fenced like the code that has started the process. */
+  inOwnContext<T>(work: () => T): T {
+    const scope = this.#relations?.scope
+    return withoutContext(scope === undefined ? work : () => scope.run(work))
+  }
 
   get mailbox(): Mailbox {
     return this
@@ -195,7 +203,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     this.close()
     this.table.remove(this)
     const controller = this.#relations?.controller
-    if (controller !== undefined) withoutContext(() => controller.abort(this.endError()))
+    if (controller !== undefined) this.inOwnContext(() => controller.abort(this.endError()))
   }
 
   notifyEnd(): void {
@@ -443,6 +451,8 @@ class ProcessRelations {
   calls: PendingCall[] | undefined
   /** The source of `self.signal`. */
   controller: AbortController | undefined
+  /** The lock, singleton or service under which the process was started. */
+  scope: RoleScope | undefined
 }
 
 /** A process alias: a reference that can be used as a destination for messages to the process. */

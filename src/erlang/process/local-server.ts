@@ -1,4 +1,3 @@
-import { withoutContext } from '../../base/async-context.ts'
 import { type Clock, systemClock, type Timer } from '../../base/clock.ts'
 import { describe } from '../../base/errors.ts'
 import { duration, rejectSecondArgument } from '../../base/options.ts'
@@ -237,18 +236,18 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
       try {
         if (this.#continues !== undefined && this.#continues.length > 0) {
           if (!takeTurn()) return nextTurn(() => this.#run())
-          handled = withoutContext(() => this.#handleContinue(this.#continues?.shift()))
+          handled = this.inOwnContext(() => this.#handleContinue(this.#continues?.shift()))
         } else if (this.#urgent !== undefined) {
-          if (this.#urgent.length > 0) withoutContext(() => this.#handleUrgent(this.#urgent?.shift()))
+          if (this.#urgent.length > 0) this.inOwnContext(() => this.#handleUrgent(this.#urgent?.shift()))
           else if (this.#suspended) return this.#becomeIdle()
           else this.#urgent = undefined
         } else if (this.#timeout?.due === true) {
-          handled = withoutContext(() => this.#handleInfo(this.#takeTimeout()))
+          handled = this.inOwnContext(() => this.#handleInfo(this.#takeTimeout()))
         } else if (this.mailbox.length === 0) {
           this.#timeout?.start(this.clock, () => this.wake())
           return this.#becomeIdle()
         } else if (takeTurn()) {
-          handled = withoutContext(() => this.#handle(this.mailbox.shift()))
+          handled = this.inOwnContext(() => this.#handle(this.mailbox.shift()))
         } else {
           return nextTurn(() => this.#run())
         }
@@ -384,7 +383,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   async #terminate(reason: Term): Promise<void> {
-    await withoutContext(() => this.#handlers.terminate?.(reason, this))
+    await this.inOwnContext(() => this.#handlers.terminate?.(reason, this))
   }
 
   #logAndExit(reason: Term, thrown: unknown): void {

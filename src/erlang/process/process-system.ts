@@ -1,4 +1,3 @@
-import { withoutContext } from '../../base/async-context.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
@@ -204,7 +203,7 @@ export class ProcessSystem {
   async supervise(options: SupervisorOptions = {}): Promise<Supervisor> {
     const resolved = resolveSupervisor(options)
     const process = this.#createProcess(LocalServer, resolved.spawn)
-    await withoutContext(() => process.begin(new SupervisorServer(process, resolved)))
+    await process.inOwnContext(() => process.begin(new SupervisorServer(process, resolved)))
     return new SupervisorImpl(process, this.#outside)
   }
 

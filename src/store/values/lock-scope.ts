@@ -1,7 +1,7 @@
 // Fences the writes that the application makes under its locks, singletons and services, by following their code across
 // `await`s. Called methods, subscribers and listeners run without an async context, so they belong to no scope.
-// The exception is the `abort` listeners of a role's own signal, which run in its scope.
-import { AsyncLocalStorage } from 'node:async_hooks'
+// The exceptions are the `abort` listeners of a role's own signal, and the processes that its code starts.
+import { type RoleScope, roleScopes } from '../../base/async-context.ts'
 import { errorMessage, hasCode } from '../../base/errors.ts'
 import { setImmediate } from '../../base/timers.ts'
 import { StoreError } from '../engine/store-error.ts'
@@ -20,25 +20,27 @@ export interface HeldRole {
 
 const NO_SCOPES: readonly LockScope[] = []
 
-/** Before Node.js 24, an enabled storage slows down every promise in the process, so it is enabled only while needed. */
-const storage = new AsyncLocalStorage<readonly LockScope[]>()
-/** The scopes that have not ended, and the open stores that have a scope that stays fenced. */
+/**
+ * The scopes that have not ended, and the open stores that have a scope that stays fenced. Before Node.js 24, an enabled
+ * storage slows down every promise in the process, so {@link roleScopes} is enabled only while it has users.
+ */
 const users = new Set<LockScope | StoreCore>()
 
 /** The scopes of all stores that enclose the calling code. */
-const enclosingScopes = (): readonly LockScope[] => (users.size > 0 && storage.getStore()) || NO_SCOPES
+const enclosingScopes = (): readonly LockScope[] =>
+  (users.size > 0 && (roleScopes.getStore() as LockScope | undefined)?.chain) || NO_SCOPES
 
 function removeUser(user: LockScope | StoreCore): void {
   users.delete(user)
-  if (users.size === 0) storage.disable()
+  if (users.size === 0) roleScopes.disable()
 }
 
 /** The application's code under one grant of a role. */
-export class LockScope {
+export class LockScope implements RoleScope {
   readonly core: StoreCore
   readonly role: HeldRole
   /** The scopes whose code has requested this role, followed by this one. */
-  readonly #chain: readonly LockScope[]
+  readonly chain: readonly LockScope[]
   readonly #pendingWrites = new Set<Promise<unknown>>()
   #pendingLocks: Set<Promise<unknown>> | undefined
   /** `settling` is the wait for the writes and locks that the code has left behind. The role is released once `ended`. */
@@ -67,7 +69,7 @@ export class LockScope {
   private constructor(core: StoreCore, role: HeldRole) {
     this.core = core
     this.role = role
-    this.#chain = [...enclosingScopes().filter((outer) => outer.#fencesNewLocks), this]
+    this.chain = [...enclosingScopes().filter((outer) => outer.#fencesNewLocks), this]
   }
 
   /**
@@ -90,7 +92,8 @@ export class LockScope {
   }
 
   run<T>(code: () => T): T {
-    return storage.run(this.#chain, code)
+    // A process can outlive the scope that it has inherited.
+    return users.size > 0 ? roleScopes.run(this, code) : code()
   }
 
   /** @throws StoreError `ERR_LOCK_LOST` if this node knows that it no longer holds the role */

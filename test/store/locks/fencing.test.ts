@@ -1,8 +1,10 @@
 /** @module-tag slow */
+import { AsyncLocalStorage } from 'node:async_hooks'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
+import type { TsunagiNode } from '../../../src/index.ts'
 import { isRoleKey } from '../../../src/store/engine/role-rules.ts'
 import type { LockHandle, Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store-impl.ts'
@@ -261,6 +263,78 @@ describe("a singleton's writes", () => {
     ended.resolve()
 
     expect([await cleanup.promise, await leftover.promise]).toEqual([end === 'lost' ? LOST : 'written', LOST])
+  })
+})
+
+describe('the processes that a singleton starts', () => {
+  /** Starts a process, and returns a function that makes it call `write`. */
+  const STARTS: Record<string, (node: TsunagiNode, write: () => void) => Promise<() => unknown>> = {
+    handleCall: async (node, write) => {
+      const server = await node.start({ handleCall: () => void write() })
+      return () => server.call(null)
+    },
+    handleCast: async (node, handleCast) => {
+      const server = await node.start({ handleCast })
+      return () => server.cast(null)
+    },
+    handleInfo: async (node, handleInfo) => {
+      const server = await node.start({ handleInfo })
+      return () => node.send(server.pid, null)
+    },
+    handleContinue: async (node, handleContinue) => {
+      const server = await node.start({ handleCast: (_, self) => self.continue(null), handleContinue })
+      return () => server.cast(null)
+    },
+    terminate: async (node, terminate) => {
+      const server = await node.start({ terminate })
+      return () => server.close()
+    },
+    'a child that is added later': async (node, process) => {
+      const supervisor = await node.supervise()
+      return () => supervisor.startChild({ process, restart: 'temporary' })
+    },
+    "a nested supervisor's resource": async (node, close) => {
+      const inner = { children: [{ id: 'resource', start: () => ({ close }) }] }
+      const supervisor = await node.supervise({ children: [{ id: 'inner', supervisor: inner }] })
+      return () => supervisor.close()
+    },
+    "an abort listener on a child's signal": async (node, write) => {
+      const process = ({ signal }: { signal: AbortSignal }) =>
+        new Promise(() => signal.addEventListener('abort', write))
+      const supervisor = await node.supervise({ children: [{ id: 'poller', process }] })
+      return () => supervisor.close()
+    },
+  }
+
+  it.for(Object.entries(STARTS))('are fenced, and inherit nothing else: %s', WAIT, async ([, start]) => {
+    await using scene = await openDefaultStores()
+    const [[store], node] = [scene.stores, scene.cluster.nodes[0] as TsunagiNode]
+    const tenant = new AsyncLocalStorage<string>()
+    const [started, seen] = [deferred<() => unknown>(), deferred<unknown>()]
+    const write = () => void Promise.all([tenant.getStore(), outcome(store.put('cursor', 1))]).then(seen.resolve)
+    const singleton = store.singleton('importer', () => tenant.run('starter', start, node, write).then(started.resolve))
+    const trigger = await started.promise
+    await singleton.close()
+
+    await tenant.run('sender', trigger)
+
+    expect(await seen.promise).toEqual([undefined, LOST])
+  })
+
+  it('do not include a server that the singleton only calls', WAIT, async () => {
+    await using scene = await openDefaultStores()
+    const [[store], node] = [scene.stores, scene.cluster.nodes[0] as TsunagiNode]
+    const server = await node.start({ handleCall: () => outcome(store.put('cursor', 1)) })
+    const [closed, reply] = [deferred(), deferred<unknown>()]
+    const singleton = store.singleton(
+      'importer',
+      () => void closed.promise.then(() => reply.resolve(server.call(null))),
+    )
+    await expect.poll(() => singleton.isRunning, WAIT).toBe(true)
+
+    await singleton.close().then(closed.resolve)
+
+    expect(await reply.promise).toBe('written')
   })
 })
 
