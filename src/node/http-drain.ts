@@ -72,6 +72,10 @@ function sparingUnsentData(server: Server, closeIdle: () => void): void {
 export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): void {
   const sleep = (ms: number): Promise<void> => new Promise((resolve) => clock.after(ms, resolve, { keepAlive: true }))
   let isDrained = false
+  // A later call of `leave()` can add a server after the time for requests, which then get as long as calls.
+  const [kind, cutPhase] = shutdown.hasReached('grace')
+    ? (['transfer', 'handover'] as const)
+    : (['request', 'grace'] as const)
 
   const finishRequests = async (): Promise<void> => {
     const startedAt = clock.now()
@@ -80,7 +84,7 @@ export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): 
     )
     server.prependListener('request', (_, response) => response.setHeader('Connection', 'close'))
 
-    while (!isDrained && !shutdown.hasReached('grace')) {
+    while (!isDrained && !shutdown.hasReached(cutPhase)) {
       await Promise.race([closed, sleep(SWEEP_INTERVAL_MS)])
       sparingUnsentData(server, () => server.closeIdleConnections())
       if (clock.now() - startedAt >= UNUSED_CONNECTION_MS)
@@ -104,8 +108,8 @@ export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): 
     await sleep(UPGRADED_CLOSE_MS)
   }
 
-  shutdown.during('intake', finishRequests, { kind: 'request' })
-  shutdown.during('grace', cutRequests)
+  shutdown.during('intake', finishRequests, { kind })
+  shutdown.during(cutPhase, cutRequests)
   // By then, actors and the listeners for `leaving` have closed their own WebSockets, with a close code.
   shutdown.during('drain', closeUpgradedSockets, { kind: 'socket' })
 }

@@ -75,6 +75,7 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
   readonly #core: NodeCore
   readonly #services: NodeServices
   #closed: Promise<void> | undefined
+  readonly #drainedServers = new WeakSet<Server>()
   #leaving: Promise<void> | undefined
 
   protected constructor(resources: NodeResources) {
@@ -339,8 +340,11 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     rejectUnknownOptions(options, ['deadline', 'servers'])
     const deadline = options.deadline ?? undefined
     if (deadline !== undefined) checkDeadline(deadline)
-    const servers = checkServers(options.servers ?? [], 'servers')
-    this.#leaving ??= this.#leave(deadline, servers)
+    for (const server of checkServers(options.servers ?? [], 'servers')) {
+      if (!this.#drainedServers.has(server)) drainAtLeave(server, this.#services.host.shutdown, this.clock)
+      this.#drainedServers.add(server)
+    }
+    this.#leaving ??= this.#leave(deadline)
     await this.#leaving
   }
 
@@ -530,12 +534,11 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
     return `LocalNode<${this.name}, ${this.closed ? 'closed' : `${this.nodes().length} connected`}>`
   }
 
-  #leave(deadlineMs: number | undefined, servers: readonly Server[]): Promise<void> {
+  #leave(deadlineMs: number | undefined): Promise<void> {
     if (this.closed) return this.close()
 
     const { host: internals, mesh, pg } = this.#services
     const { shutdown } = internals
-    for (const server of servers) drainAtLeave(server, shutdown, this.clock)
     // This participant is added last, so the peers' confirmation also covers what the others send in that phase.
     shutdown.during('withdraw', async () => {
       this.withdraw()

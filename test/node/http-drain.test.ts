@@ -38,6 +38,19 @@ async function serve(protocol: 'http' | 'https' = 'http') {
   return { ca, get, node, other, port, server, url, warnings }
 }
 
+describe('a second leave()', () => {
+  it('drains the servers that the first one was not given', async () => {
+    const { get, node, server, warnings } = await serve()
+    server.on('request', (_, response) => void pause(300).then(() => response.end('done')))
+    const response = get()
+    await once(server, 'request')
+
+    await Promise.all([node.leave(PATIENT), node.leave({ servers: [server] }), node.leave({ servers: [server] })])
+
+    expect([server.listening, await text(await response), warnings]).toEqual([false, 'done', []])
+  })
+})
+
 describe.for(['http', 'https'] as const)('leave() with an %s server', (protocol) => {
   it('finishes its requests while the node works as usual, and then closes their connections', async () => {
     const { get, node, other, server, warnings } = await serve(protocol)
