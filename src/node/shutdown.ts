@@ -174,11 +174,14 @@ export class Shutdown {
     return (['step', 'actor', 'socket', 'job', 'handler'] as const).some((kind) => this.has(kind))
   }
 
-  /** Whether it is time to abort lock holders. Any other work may be one, so it keeps its locks while it has time. */
+  /**
+   * Whether it is time to abort lock holders. Any other work may be one, so it keeps its locks while it has time. Work that
+   * another node would repeat keeps them even after the deadline, because an abort would end it with a false outcome.
+   */
   get abortsLocks(): boolean {
-    if (!this.hasReached('release')) return false
-    if (this.leftMs === 0) return true
-    if (this.has('actor') || this.has('job') || this.has('handler')) return false
+    if (!this.hasReached('release') || this.has('handler')) return false
+    if (this.leftMs === 0) return ![...this.#participants].some((each) => each.has('job') && each.holders?.().length)
+    if (this.has('actor') || this.has('job')) return false
     return this.hasReached('handover') || this.#elapsedMs >= this.#callsEnd || !this.has('call')
   }
 

@@ -190,6 +190,118 @@ describeEveryEngine('a job that outlasts the deadline of leave()', (open) => {
   })
 })
 
+describe('work that outlasts the deadline of leave()', () => {
+  const REPEATED = Object.entries(KINDS).flatMap(([kind, [, start, runs]]) => (runs === 1 ? { kind, start } : []))
+  /** Prepares the old node, and returns what the work's first run does once the test lets it continue. */
+  type Dependency = (old: TsunagiNode, resumed: Promise<void>) => Promise<() => Promise<unknown>>
+
+  const LOCK_USES: Record<string, Dependency> = {
+    "returns early on its lock's signal": async (old, resumed) => () =>
+      old.store().lock('ledger', ({ signal }) => Promise.race([resumed, once(signal, 'abort')])),
+    'waits for a lock': async (old, resumed) => {
+      void resumed.then((await old.store().lock('ledger')).release)
+      return () => old.store().lock('ledger', () => {})
+    },
+  }
+  const STOPPED_PARTS: Record<string, Dependency> = {
+    GenServer: async (old, resumed) => {
+      const server = await old.start({ handleCall: () => null })
+      return () => resumed.then(() => server.call(null))
+    },
+    module: async (old, resumed) => {
+      const slow = { run: () => resumed }
+      old.expose({ slow })
+      return () => old.proxy<typeof slow>('slow', { timeout: 2500 }).run()
+    },
+  }
+
+  async function startWork(start: Start, dependency: Dependency, old: TsunagiNode, next: TsunagiNode) {
+    const [started, resumed] = [deferred(), deferred()]
+    const use = await dependency(old, resumed.promise)
+    const events: string[] = []
+    const run = async (): Promise<void> => {
+      started.resolve()
+      if (events.push('start') === 1) await use()
+      events.push('end')
+    }
+    const work = { events, run, started: started.promise, finish: resumed.resolve }
+    return { ...work, done: await start(work, old, next) }
+  }
+
+  describe.for(REPEATED)('$kind', ({ start }) => {
+    it.for(Object.entries(LOCK_USES))('is not interrupted if it %s', WAIT, async ([, dependency]) => {
+      await using scene = await startPair()
+      const work = await startWork(start, dependency, scene.old, scene.next)
+
+      await expect(scene.old.leave({ deadline: 500 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+      expect(work.events).toEqual(['start'])
+      work.finish()
+      await work.done()
+
+      expect(work.events).toEqual(['start', 'end'])
+    })
+
+    it.for(Object.entries(STOPPED_PARTS))("runs again if it fails for its node's %s", WAIT, async ([, dependency]) => {
+      await using scene = await startPair()
+      const work = await startWork(start, dependency, scene.old, scene.next)
+
+      await scene.old.leave({ deadline: 500 }).catch(() => {})
+      work.finish()
+      await work.done()
+
+      await expect.poll(() => work.events, WAIT).toEqual(['start', 'start', 'end'])
+    })
+  })
+})
+
+describe("a leaving node's BullMQ job", () => {
+  async function startJob(node: TsunagiNode, other: TsunagiNode, run: () => Promise<unknown>) {
+    const queue = new Queue('charges', { connection: other }, createTsunagiBackend)
+    await queue.waitUntilReady()
+    const worker = new Worker('charges', run, { connection: node }, createTsunagiBackend).on('error', () => {})
+    onTestFinished(() => worker.close(true))
+    const onFailed = vi.fn()
+    const [job] = await Promise.all([queue.add('charge', {}), once(worker.on('failed', onFailed), 'active')])
+    return { job, onFailed }
+  }
+
+  it('fails as usual during the drain', WAIT, async () => {
+    await using scene = await startPair()
+    const decline = () => reaches(scene.old, 'drain').then(() => Promise.reject(new Error('declined')))
+    const { job, onFailed } = await startJob(scene.old, scene.next, decline)
+
+    await scene.old.leave(PATIENT)
+
+    expect([await job.getState(), onFailed.mock.calls.length]).toEqual(['failed', 1])
+  })
+
+  it("returns to its queue if a singleton's signal ends it, and the warning names it", WAIT, async () => {
+    await using scene = await startPair()
+    const started = deferred<{ signal: AbortSignal }>()
+    scene.old.store().singleton('consumer', started.resolve)
+    const { signal } = await started.promise
+    const { job, onFailed } = await startJob(scene.old, scene.next, () => pause(WAIT.timeout, null, { signal }))
+
+    await scene.old.leave({ deadline: 2000 })
+
+    expect([await job.getState(), onFailed.mock.calls]).toEqual(['waiting', []])
+    expect(scene.losses()).toEqual([expect.stringContaining('job 1 of the queue "charges": The operation was aborted')])
+  })
+
+  it("does not fail if close() aborts its lock's signal", WAIT, async () => {
+    await using scene = await startPair()
+    const locked = deferred()
+    const run = () =>
+      scene.old.store().lock('ledger', ({ signal }) => pause(WAIT.timeout, locked.resolve(), { signal }))
+    const { job, onFailed } = await startJob(scene.old, scene.next, run)
+    await locked.promise
+
+    await scene.old.close()
+
+    expect([await job.isFailed(), onFailed.mock.calls]).toEqual([false, []])
+  })
+})
+
 describe("a leaving node's singleton", () => {
   const STOPS: Record<string, (signal: AbortSignal, stop: () => void) => Promise<unknown> | (() => unknown)> = {
     'a cleanup': (_, stop) => stop,
@@ -222,6 +334,33 @@ describe("a leaving node's singleton", () => {
     await left
 
     expect([await round.promise, await successor.promise, scene.losses()]).toEqual(['paid', true, []])
+  })
+
+  const LOOPS: Record<string, (signal: AbortSignal) => Promise<void>> = {
+    throws: async (signal) => {
+      while (true) await pause(10, null, { signal })
+    },
+    returns: async (signal) => {
+      while (!signal.aborted) await pause(10)
+    },
+  }
+
+  it.for(Object.entries(LOOPS))('does not wait for an unrelated lock if its loop %s', WAIT, async ([, loop]) => {
+    await using scene = await startPair()
+    const [store, successor] = [scene.old.store(), deferred<unknown>()]
+    const singleton = store.singleton('outbox', ({ signal }) => loop(signal))
+    const timers = store.singleton('reminders', () => async () => {})
+    await vi.waitUntil(() => singleton.isRunning && timers.isRunning, WAIT)
+    scene.next.store().singleton('outbox', successor.resolve)
+    const nextTimers = scene.next.store().singleton('reminders', () => {})
+    await using _ = await store.lock('report')
+
+    void scene.old.leave(PATIENT)
+    await successor.promise
+    await pause(SETTLE_MS)
+
+    // Nothing tells whether the other singleton's last round has ended.
+    expect([scene.old.closed, nextTimers.isRunning]).toEqual([false, false])
   })
 
   it.for(['it is closed', 'leave() rejects'])('passes on before the node closes if %s', WAIT, async (cause) => {
@@ -283,6 +422,17 @@ describe('a leaving node', () => {
       expect(scene.losses()).toEqual([])
     },
   )
+
+  it('says why it cannot create a store, and does not advise a recovery', WAIT, async () => {
+    await using scene = await startPair()
+    await using _ = await scene.old.store().lock('invoice')
+    void scene.old.leave(PATIENT)
+    await reaches(scene.old, 'drain')
+
+    const write = scene.old.store({ name: 'late' }).put('n', 1, { timeout: 3000 })
+
+    await expect(write).rejects.toThrow(/this node is shutting down\. Open the store before leave\(\)(?!.*recover)/)
+  })
 
   it('closes at once on close(), after leave() has rejected', WAIT, async () => {
     await using scene = await startPair()

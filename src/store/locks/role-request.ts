@@ -123,8 +123,8 @@ export class RoleRequest implements HeldRole {
   }
 
   /**
-   * If the request was retired, waits until it is aborted again, typically because its store closes. Work that the holder
-   * has not awaited can then write for as long as the node is open, and no successor runs alongside it.
+   * If the request was retired, waits until it is aborted again, at the latest when its store closes. Until then, work
+   * that the holder has not awaited can write, and no successor runs alongside it.
    */
   async linger(): Promise<void> {
     this.isLingering = true

@@ -1,8 +1,15 @@
+import type { Clock } from '../../base/clock.ts'
 import { LockScope } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { Candidacy } from './candidacy.ts'
 import type { RoleRequest } from './role-request.ts'
 import { aborted, type LockHandle, type Roles } from './roles.ts'
+
+/**
+ * How long a leaving node keeps the role after a function that has run until its signal aborted. Such a function is the
+ * instance's work, but may have left a branch behind, as `Promise.all` does.
+ */
+const LINGER_MS = 5000
 
 /** Stops a singleton instance. */
 export type Stop = (() => unknown) | Disposable | AsyncDisposable
@@ -47,7 +54,7 @@ export class SingletonImpl implements Singleton {
     this.#start = start
     this.#failed = failed
     const run = (request: RoleRequest): Promise<void> =>
-      LockScope.hold(core, request, (scope) => this.#hold(request, scope))
+      LockScope.hold(core, request, (scope) => this.#hold(request, scope, core.clock))
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
 
@@ -65,23 +72,28 @@ export class SingletonImpl implements Singleton {
     return this.close()
   }
 
-  async #hold(request: RoleRequest, scope: LockScope): Promise<void> {
+  async #hold(request: RoleRequest, scope: LockScope, clock: Clock): Promise<void> {
     const stopped = scope.run(() => this.#run(request))
     this.#instance = { scope, stopped }
-    await stopped
+    const worksInCallbacks = await stopped
     // However the instance has stopped, a round that it did not await may still be running.
     await scope.settled()
+    const timer = worksInCallbacks ? undefined : clock.after(LINGER_MS, () => request.abort(undefined))
     await request.linger()
+    timer?.cancel()
   }
 
-  async #run(request: RoleRequest): Promise<void> {
+  /** Resolves with whether the function has left its work to timers and callbacks. Nothing tells when those have ended. */
+  async #run(request: RoleRequest): Promise<boolean> {
     this.#request = request
     const { fence, signal } = request
     const failure = new AbortController()
     const handle = { fence, signal: request.checkOnRead(AbortSignal.any([signal, failure.signal])) }
+    let worksInCallbacks = false
 
     try {
       const stop = toStopFunction(await this.#start(handle))
+      worksInCallbacks = stop !== undefined || !signal.aborted
       await aborted(signal)
       await stop?.()
     } catch (error) {
@@ -89,14 +101,15 @@ export class SingletonImpl implements Singleton {
         // Many functions stop by throwing the signal's abort reason. Any other error comes from their cleanup.
         const { name, cause } = (error ?? {}) as Partial<Error>
         if (error !== signal.reason && cause !== signal.reason && name !== 'AbortError') this.#failed(error)
-        return
+      } else {
+        // Cancel any work that the instance started before it failed.
+        failure.abort(error)
+        this.#failed(error)
       }
-      // Cancel any work that the instance started before it failed.
-      failure.abort(error)
-      this.#failed(error)
     } finally {
       this.#request = undefined
     }
+    return worksInCallbacks
   }
 }
 

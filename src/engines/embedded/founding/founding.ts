@@ -269,6 +269,10 @@ export class FoundingService {
     // A recovery would refuse too, until the obstacle is gone.
     if (founder.obstacle !== undefined) return `it cannot be created: ${founder.obstacle}`
 
+    if (doubt !== undefined && this.#internals.initialDiscovery.bootstrap.isAbandoned) {
+      return 'it cannot be created, because this node is shutting down. Open the store before leave()'
+    }
+
     // A slow start needs no recovery, and only the candidate knows whether anything blocks it.
     const candidate = backing.activeCandidate
     if (candidate !== undefined && doubt === undefined) {
