@@ -112,6 +112,7 @@ export class OwnedValue {
       this.#value = decode()
     }
     this.#saved = this.scan()
+    this.#initial = this.#initial.map((part) => this.#refreshed(part))
 
     const live = new Set(this.#saved.parts.map(({ object }) => object))
     const dropped = failed.parts.filter(({ object }) => !live.has(object))
@@ -119,14 +120,17 @@ export class OwnedValue {
     return true
   }
 
-  /** Returns the path of an old copy that has changed since the last call, unless it is back in the value. */
+  /**
+   * Returns the path of an old copy that has changed since the last call. One that is back in the value is no longer old,
+   * unless it belongs to the initial value, which other actors may start from: `Object.assign(this.state, DEFAULTS)`.
+   */
   findLostWrite(): string | undefined {
     if (!this.#hasWrite(this.#initial) && !this.#hasWrite(this.#replaced)) return undefined
 
     const live = new Set(this.#liveObjects())
     const isOld = ({ object }: Part): boolean => !live.has(object)
-    const lost = [...this.#initial, ...this.#replaced].find((part) => isOld(part) && this.#isWritten(part))
-    this.#initial = this.#initial.filter(isOld).map((part) => this.#refreshed(part))
+    const lost = [...this.#initial, ...this.#replaced.filter(isOld)].find((part) => this.#isWritten(part))
+    this.#initial = this.#initial.map((part) => this.#refreshed(part))
     this.#replaced = this.#replaced.filter(isOld).map((part) => this.#refreshed(part))
     return lost && describePath(lost)
   }
@@ -153,7 +157,7 @@ export class OwnedValue {
 /** @param name `this.state` or `connection.data` @param path the result of {@link OwnedValue.findLostWrite} */
 export function lostWriteError(name: string, path: string): TsunagiError {
   const problem = `a write went to an old copy of ${name}${path}, so it cannot be stored`
-  const advice = `Edit ${name} itself: not an object that you assigned to it, nor a part that a field initializer has kept`
+  const advice = `Edit ${name} itself: not an object that you assigned to it, nor a part of its initial value. To reset it, assign it as a whole`
   return new TsunagiError('ERR_ACTOR_STATE', `${problem}. ${advice}`)
 }
 

@@ -154,3 +154,15 @@ it.for(['a sampled turn', 'the stop'])('a change outside a turn is found only by
   else await pass(2000).then(() => call())
   expect(logged).toEqual([expect.stringContaining('its state changed outside a turn')])
 })
+
+it('a constant that a reset has put into the state cannot be edited, so it reaches no other actor', async () => {
+  const EMPTY = { text: '', items: [] }
+  const { call, logged } = startLoneHost({ initialState: () => EMPTY })
+  const add: Body = ({ state }) => state.items.push('tea')
+  await call(({ state }) => void Object.assign(state, EMPTY))
+
+  expect(await call(add)).toBe('ERR_ACTOR_STATE')
+  expect(logged).toEqual([expect.stringContaining('assign it as a whole')])
+  expect(await call(({ state }) => state.items, { address: 'Room:b' })).toEqual([])
+  expect(await call(add)).toBe(1)
+})
