@@ -17,12 +17,15 @@ export function isBareObject(value: unknown): value is Readonly<Record<string, u
   return isPlainObject(value) && structName(value) === undefined
 }
 
-/** An object's properties, and the redacted fields that the program has assigned. Those that are `undefined` are left out. */
-export function definedEntries(value: object): [string, unknown][] {
+/**
+ * An object's properties, and the redacted fields that the program has assigned. Those that are `undefined` are left out,
+ * unless their type has Erlang's `undefined`.
+ */
+export function definedEntries(value: object, typeOf?: (name: string) => Type | undefined): [string, unknown][] {
   const properties = Object.entries(value)
   for (const [name, secret] of secretsOf(value))
     if (secret.isAssigned && !properties.some(([it]) => it === name)) properties.push([name, secret.value])
-  return properties.filter(([, item]) => item !== undefined)
+  return properties.filter(([name, item]) => item !== undefined || typeOf?.(name)?.accepts(undefined))
 }
 
 /** `[item]`: an array. */
@@ -161,7 +164,7 @@ function dictionary(key: Type, item: Type, form: 'Map' | 'object'): Type {
     },
     encode(value, encoding, original) {
       const before = receivedEntries(isBareMap(original) ? original : {}, key, encoding.decode)
-      const pairs = isMap(value) ? value : definedEntries(value)
+      const pairs = isMap(value) ? value : definedEntries(value, () => item)
       return new Map(
         Array.from(pairs, ([name, element], i) => {
           const step = typeof name === 'string' ? name : i

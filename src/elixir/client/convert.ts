@@ -3,7 +3,7 @@
 import { types } from 'node:util'
 import { describe } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { isAtom } from '../../erlang/term/atom.ts'
+import { isAtom, atom as toAtom } from '../../erlang/term/atom.ts'
 import { equal } from '../../erlang/term/equal.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { rejectIterable, rejectSubclassFields } from '../../erlang/term/lost-data.ts'
@@ -11,7 +11,7 @@ import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/
 import { isBytes, isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, detectPrecision, naiveDateTime, time } from './calendar.ts'
 import { changeset } from './changeset.ts'
-import { isArray, list, map, record, set, tuple } from './collections.ts'
+import { definedEntries, isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
@@ -24,6 +24,8 @@ import { atomFields, isBareMap, isRawTerm, structModule } from './terms.ts'
 import { term as anyTerm, canDecode, type Decode, type Encoding, type Type } from './type.ts'
 import { result } from './unions.ts'
 import { uri } from './uri.ts'
+
+const UNDEFINED = toAtom('undefined')
 
 const anyList = list()
 const anyMap = map()
@@ -116,6 +118,11 @@ export class ValueEncoder implements Encoding {
   }
 
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term {
+    if ((value === undefined || original === UNDEFINED) && type?.accepts(undefined)) {
+      // Like nil, Erlang's absent value says nothing about the type of the value that replaces it.
+      return value === undefined ? UNDEFINED : this.encode(step, value, type)
+    }
+
     const isNested = step !== ''
     const isTracked = isNested && typeof value === 'object' && value !== null
     if (isTracked && this.#ancestors.has(value)) throw this.error('an object that contains itself has no Elixir form')
@@ -125,7 +132,7 @@ export class ValueEncoder implements Encoding {
     try {
       const given = original === undefined && !isRawTerm(value) ? withOrigin(value, this) : value
       const declared = type === anyTerm ? undefined : type
-      return this.#convertSpread(given, declared, original) ?? this.#convert(given ?? null, declared, original)
+      return this.#convertSpread(given, declared, original) ?? this.#convert(given, declared, original)
     } finally {
       if (isNested) this.#steps.pop()
       if (isTracked) this.#ancestors.delete(value)
@@ -188,7 +195,7 @@ export class ValueEncoder implements Encoding {
     // A new key would become an atom, although it may be user input. A map with string keys can take any.
     const hasStringKeys = isBareMap(first.term) && atomFields(first.term) === undefined
     const received = hasStringKeys ? value : (decode(first.term, first.type) as object)
-    if (sources.length === 1 && Object.keys(value).every((key) => Object.hasOwn(received, key)))
+    if (sources.length === 1 && definedEntries(value).every(([key]) => Object.hasOwn(received, key)))
       return convertLike(first)
     // In the position of a received map, that map says what its keys are.
     if (sources.length === 1 && isBareMap(replaced)) return undefined
@@ -202,7 +209,8 @@ export class ValueEncoder implements Encoding {
   }
 
   /** @param replaced the term that was received in this position of the enclosing value */
-  #convert(value: unknown, declared: Type | undefined, replaced: Term): Term {
+  #convert(given: unknown, declared: Type | undefined, replaced: Term): Term {
+    const value = given ?? null
     if (isRawTerm(value)) return value as Term
     if (isRestoredFrom(replaced, value)) return replaced
     if (typeof value === 'object' && value !== null)
@@ -217,7 +225,7 @@ export class ValueEncoder implements Encoding {
     // A received value may not match the spec that it arrived under, and it can still go back.
     if (origin !== undefined && original === replaced) return origin.type.encode(value, this, original)
     // A string can be a secret, so it is not shown.
-    const got = typeof value === 'string' ? 'a string that does not fit' : describe(value)
+    const got = typeof value === 'string' ? 'a string that does not fit' : describe(given)
     throw this.error(`expected ${type.expected}, got ${got}`)
   }
 

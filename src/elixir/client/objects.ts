@@ -79,6 +79,11 @@ export class FieldConverter {
     return others.length === 0 ? this.#declaredNames : propertyNames([...this.#types.keys(), ...others])
   }
 
+  /** The properties to send. */
+  entries(value: object): [string, unknown][] {
+    return definedEntries(value, (name) => this.typeOf(keyFor(name, this.#declaredNames)))
+  }
+
   typeOf(key: string): Type | undefined {
     return this.#types.get(key) ?? this.#rest
   }
@@ -124,7 +129,7 @@ export function object(fields?: Fields, rest?: Type): Type {
       // A struct is a map too.
       if (moduleOf(value) !== undefined) return encoding.encode('', value)
       const before = (isBareMap(original) && atomFields(original)) || NO_FIELDS
-      const properties = definedEntries(value)
+      const properties = converter.entries(value)
       const names = converter.names(before)
       for (const [name] of fields === undefined ? properties : []) {
         const key = keyFor(name, names)
@@ -190,7 +195,7 @@ export function keyword(fields?: Fields, rest?: Type): Type {
     parts: (term) => (isKeywordList(term) ? converter.parts(keywordFields(term)) : undefined),
     encode(value, encoding, original) {
       const before = isKeywordList(original) ? original : []
-      const options = definedEntries(value).map(([name, item]): [string, unknown] => {
+      const options = converter.entries(value).map(([name, item]): [string, unknown] => {
         const declared = aliases.get(name)
         return [
           declared === undefined || (value as Record<string, unknown>)[declared] !== undefined ? name : declared,

@@ -116,14 +116,17 @@ export const atom: Type = defineType<string | boolean | null, Term>({
   decode: decodeAtom,
 })
 
-/** One of these atoms: `t.literal('admin', 'member')` is `:admin | :member`. */
-export function literal(...values: readonly (string | boolean | null)[]): Type {
+/** One of these atoms: `t.literal('admin', 'member')` is `:admin | :member`. `undefined` is Erlang's absent value. */
+export function literal(...values: readonly (string | boolean | null | undefined)[]): Type {
   const allowed = new Set<unknown>(values)
+  const decode = (term: Term): unknown =>
+    allowed.has(undefined) && atomName(term) === 'undefined' ? undefined : decodeAtom(term)
   return {
     ...atom,
     expected: values.map((value) => inspect(value)).join(' or '),
     accepts: (value) => allowed.has(value),
-    matches: (term) => allowed.has(decodeAtom(term)),
+    matches: (term) => atom.matches(term) && allowed.has(decode(term)),
+    decode,
   }
 }
 

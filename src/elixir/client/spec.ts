@@ -3,6 +3,7 @@ import { EncodeError } from '../../erlang/term/errors.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { ValueEncoder } from './convert.ts'
 import { type Type, term } from './type.ts'
+import { takesBareTag } from './unions.ts'
 
 /** A parameter that has a default value in Elixir. */
 export interface OptionalParameter {
@@ -48,12 +49,18 @@ function hasDefault({ parameters }: Spec, index: number): boolean {
   return 'optional' in (parameters[index] ?? term)
 }
 
+function typesOf({ parameters }: Spec): Type[] {
+  return parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
+}
+
 /** Whether a call keeps its meaning without the last of `count` arguments. */
 function canOmitLast(clauses: readonly Spec[], count: number): boolean {
   // With `f(a \\ 1, b)`, the shorter call would take the argument for `a` as `b`.
   const shifts = (it: Spec): boolean =>
     takes(it, count) && !hasDefault(it, count - 1) && it.parameters.slice(0, count).some((_, i) => hasDefault(it, i))
-  return clauses.some((it) => takes(it, count - 1)) && !clauses.some(shifts)
+  const takesUndefined = (it: Spec): boolean =>
+    takes(it, count) && !hasDefault(it, count - 1) && typesOf(it)[count - 1]?.accepts(undefined) === true
+  return clauses.some((it) => takes(it, count - 1)) && !clauses.some((it) => shifts(it) || takesUndefined(it))
 }
 
 /**
@@ -76,10 +83,11 @@ export function prepareCall(clauses: readonly Spec[], given: readonly unknown[])
     )
   }
 
+  const bareTags = (it: Spec): number => typesOf(it).filter((type, i) => takesBareTag(type, values[i])).length
   let firstError: EncodeError | undefined
-  for (const clause of candidates) {
+  for (const clause of candidates.sort((a, b) => bareTags(b) - bareTags(a))) {
     const encoder = new ValueEncoder({ canAskNode: true })
-    const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
+    const types = typesOf(clause)
     try {
       const args = values.map((value, i) => encoder.encode(i, value, types[i]))
       return { clause, types, args }

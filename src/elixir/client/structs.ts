@@ -4,7 +4,6 @@ import { listOf, resolveOptions, string } from '../../base/options.ts'
 import { redactedFields } from '../../erlang/process/redaction.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
-import { definedEntries } from './collections.ts'
 import { moduleAlias, moduleAtomText, toCamelCase } from './names.ts'
 import { FieldConverter, missingParts } from './objects.ts'
 import { moduleOf, rememberStruct, type Secret, secretsOf } from './origin.ts'
@@ -49,7 +48,7 @@ export function struct(name: string, fields?: Fields, options: StructOptions = {
     },
     encode(value, encoding, original) {
       const secrets = Array.from(secretsOf(value), ([it, secret]): [string, unknown] => [it, secret.value])
-      const properties = [...new Map([...secrets, ...definedEntries(value)])].filter(([, it]) => it !== undefined)
+      const properties = [...new Map([...secrets.filter(([, it]) => it !== undefined), ...converter.entries(value)])]
       return new StructEncoder(module, converter, encoding).encode(value, properties, original)
     },
     decode(term, decode) {

@@ -8,7 +8,10 @@ import type { Term } from '../../erlang/term/term.ts'
 export interface Type {
   /** The JavaScript values that this type takes, for error messages: `an integer`. */
   readonly expected: string
-  /** @internal Whether a JavaScript value is of the right kind. The contents of collections are checked by `encode`. */
+  /**
+   * @internal Whether a JavaScript value is of the right kind. The contents of collections are checked by `encode`.
+   * Only a type that has Erlang's `undefined` accepts `undefined`. For any other type, it is converted like `null`.
+   */
   accepts(value: unknown): boolean
   /** @internal Whether a term is of the right kind. */
   matches(term: Term): boolean
@@ -97,7 +100,7 @@ export function canDecode(type: Type, term: Term): boolean {
 /** Any term. It is converted according to its own form. */
 export const term: Type = {
   expected: 'any value',
-  accepts: () => true,
+  accepts: (value) => value !== undefined,
   matches: () => true,
   encode: (value, encoding, original) => encoding.encode('', value, undefined, original),
   decode: (received, decode) => decode(received),

@@ -2,7 +2,7 @@
 import { atom } from '../../erlang/term/atom.ts'
 import { isTuple, type Term, tuple as toTuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
-import { tuple } from './collections.ts'
+import { definedEntries, tuple } from './collections.ts'
 import { findOrigin, remember } from './origin.ts'
 import { literal } from './scalars.ts'
 import { present } from './terms.ts'
@@ -23,6 +23,12 @@ export interface Err<Reason = undefined> {
 /** `{:ok, value} | {:error, reason}`. Check `ok` to narrow the type. */
 export type Result<Value = unknown, Reason = unknown> = Ok<Value> | Err<Reason>
 
+/** Whether a type takes a result without content as a bare `:ok` or `:error`, which then wins over `{:ok, nil}`. */
+export function takesBareTag(type: Type, value: unknown): boolean {
+  if (!isPlainObject(value) || typeof value.ok !== 'boolean') return false
+  return value[value.ok ? 'value' : 'error'] === undefined && type.matches(atom(value.ok ? 'ok' : 'error'))
+}
+
 /** Any of these types. If several of them fit a value, the first one wins. */
 export function union(...members: readonly Type[]): Type {
   return {
@@ -36,6 +42,7 @@ export function union(...members: readonly Type[]): Type {
     members: () => members,
     encode(value, encoding, original) {
       const candidates = members.filter((member) => member.accepts(value))
+      candidates.sort((a, b) => Number(takesBareTag(b, value)) - Number(takesBareTag(a, value)))
       // An array can be a list or a tuple, and an object a map or a keyword list. A received value stays what it was.
       const same = findOrigin(value) === undefined ? [] : candidates.filter((member) => member.matches(original))
       return encoding.encodeFirst(value, same.length > 0 ? same : candidates, original)
@@ -88,8 +95,8 @@ function variant(name: 'ok' | 'error', property: 'value' | 'error', items: reado
     accepts: (value) =>
       isPlainObject(value) &&
       value.ok === isOk &&
-      (value[property] === undefined) === (items.length === 0) &&
-      Object.keys(value).every((key) => key === 'ok' || key === property),
+      (items.length === 0 ? value[property] === undefined : Object.hasOwn(value, property)) &&
+      definedEntries(value).every(([key]) => key === 'ok' || key === property),
     matches(received) {
       if (items.length === 0) return received === tag
       const inner = unwrap(received)

@@ -35,7 +35,7 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
     case 'time':
       return `t.${shape.kind}(${shape.precision === undefined ? '' : quote(shape.precision)})`
     case 'literal':
-      return `t.literal(${printAtom(shape.atom)})`
+      return `t.literal(${printAtom(shape)})`
     case 'opaque':
       return `t.opaque(${quote(shape.name)})`
     case 'variable':
@@ -103,7 +103,7 @@ function printUnion(items: readonly Shape[], context: ConverterContext): Code {
     if (first.items.length === 1 && second.items.length === 1) return call('result', contents)
   }
 
-  const atoms = items.flatMap((item) => (item.kind === 'literal' ? [printAtom(item.atom)] : []))
+  const atoms = items.flatMap((item) => (item.kind === 'literal' ? [printAtom(item)] : []))
   const rest = items.filter((item) => item.kind !== 'literal').sort((a, b) => precedence(a) - precedence(b))
   const members = [
     ...(atoms.length === 0 ? [] : [call('literal', atoms)]),

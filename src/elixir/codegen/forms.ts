@@ -6,7 +6,9 @@ import { atomName } from '../../erlang/term/atom.ts'
 import { isList, isTuple, type Term } from '../../erlang/term/term.ts'
 
 export type AbstractForm =
-  | { readonly kind: 'atom' | 'variable'; readonly name: string }
+  /** `isAbsent` marks `undefined` in an Erlang module, where it has the role of Elixir's nil. */
+  | { readonly kind: 'atom'; readonly name: string; readonly isAbsent?: boolean }
+  | { readonly kind: 'variable'; readonly name: string }
   /** `args` is undefined for `map()` and `tuple()`. */
   | { readonly kind: 'builtin'; readonly name: string; readonly args: readonly AbstractForm[] | undefined }
   | { readonly kind: 'named'; readonly module: string; readonly name: string; readonly args: readonly AbstractForm[] }
@@ -33,6 +35,14 @@ export function text(term: Term): string {
 
 const builtin = (name: string): AbstractForm => ({ kind: 'builtin', name, args: [] })
 
+const ABSENT: AbstractForm = { kind: 'atom', name: 'undefined', isAbsent: true }
+
+/**
+ * A record is read as a named type, because it can be recursive. The fields that a spec refines are that type's
+ * parameters: `#user{id :: 1..9}` has the name `#user{id}`.
+ */
+export const RECORD_TYPE_NAME = /^#(.*)\{(.*)\}$/s
+
 /** Whether a form is an integer or a range that goes beyond JavaScript's safe integers. */
 export function isBigInteger(form: AbstractForm): boolean {
   if (form.kind !== 'builtin') return false
@@ -46,7 +56,7 @@ export function parseForm(term: Term, module: string): AbstractForm {
 
   switch (text(tag)) {
     case 'atom':
-      return { kind: 'atom', name: text(first) }
+      return text(first) === 'undefined' && !module.startsWith('Elixir.') ? ABSENT : { kind: 'atom', name: text(first) }
     case 'var':
       return text(first) === '_' ? builtin('term') : { kind: 'variable', name: text(first) }
     case 'integer':
@@ -55,6 +65,7 @@ export function parseForm(term: Term, module: string): AbstractForm {
     case 'op':
       return builtin(isBigInteger(parseForm(second, module)) ? 'big_integer' : 'integer')
     case 'type':
+      if (text(first) === 'record') return parseRecordType(second, module)
       return { kind: 'builtin', name: text(first), args: isList(second) ? parseAll(second) : undefined }
     case 'user_type':
       return { kind: 'named', module, name: text(first), args: parseAll(second) }
@@ -71,6 +82,39 @@ export function parseForm(term: Term, module: string): AbstractForm {
     default:
       return builtin('term')
   }
+}
+
+/** `[{atom, Anno, Name}, {type, Anno, field_type, [{atom, Anno, Field}, Type]}...]` */
+function parseRecordType(args: Term, module: string): AbstractForm {
+  const [name, ...refined] = items(args).map(items)
+  const fields = refined.map(([, , , pair]) => items(pair))
+  return {
+    kind: 'named',
+    module,
+    name: `#${text(name?.[2])}{${fields.map(([field]) => text(items(field)[2]))}}`,
+    args: fields.map(([, type]) => parseForm(type, module)),
+  }
+}
+
+/**
+ * The tuple type of a record. A field without a default can be `undefined`, whatever its type says.
+ *
+ *     {Name, [Field | {typed_record_field, Field, Type}]}      Field = {record_field, Anno, {atom, Anno, Name}[, Default]}
+ *
+ * @param variables the fields whose types are parameters
+ */
+export function parseRecord(definition: Term, module: string, variables: readonly string[]): AbstractForm {
+  const [name, fields] = items(definition)
+  const types = items(fields).map((field): AbstractForm => {
+    const [tag, untyped, declared] = items(field)
+    const isTyped = text(tag) === 'typed_record_field'
+    const [, , key, initial] = items(isTyped ? untyped : field)
+    if (variables.includes(text(items(key)[2]))) return { kind: 'variable', name: text(items(key)[2]) }
+    const type = isTyped ? parseForm(declared, module) : builtin('term')
+    const hasDefault = initial !== undefined && parseForm(initial, module) !== ABSENT
+    return hasDefault && isTyped ? type : { kind: 'builtin', name: 'union', args: [type, ABSENT] }
+  })
+  return { kind: 'builtin', name: 'tuple', args: [{ kind: 'atom', name: text(name) }, ...types] }
 }
 
 /**

@@ -5,7 +5,16 @@ import { mapGet } from '../../erlang/term/equal.ts'
 import { atom, charlist, isTuple, type Term } from '../../erlang/term/index.ts'
 import { isList, isMapLike } from '../../erlang/term/term.ts'
 import { atomFields, field } from '../client/terms.ts'
-import { type AbstractForm, type ClauseForm, items, parseClause, parseForm, text } from './forms.ts'
+import {
+  type AbstractForm,
+  type ClauseForm,
+  items,
+  parseClause,
+  parseForm,
+  parseRecord,
+  RECORD_TYPE_NAME,
+  text,
+} from './forms.ts'
 
 /** Calls a function on the node, like `node.rpc`. */
 export type RemoteCall = (module: string, name: string, args: readonly Term[]) => Promise<Term>
@@ -88,7 +97,13 @@ export class Introspection {
   }
 
   async type(module: string, name: string, arity: number): Promise<TypeDefinition | undefined> {
-    return (await getOrAdd(this.#types, module, () => this.#readTypes(module))).get(`${name}/${arity}`)
+    const [, record, refined] = RECORD_TYPE_NAME.exec(name) ?? []
+    if (record === undefined)
+      return (await getOrAdd(this.#types, module, () => this.#readTypes(module))).get(`${name}/${arity}`)
+
+    const found = (await this.#erlangAttributes(module, ['record']))?.find(([, it]) => text(items(it)[0]) === record)
+    const variables = refined ? refined.split(',') : []
+    return found && { isOpaque: false, variables, body: parseRecord(found[1], module, variables) }
   }
 
   docs(module: string): Promise<ModuleDocs> {
@@ -178,12 +193,13 @@ export class Introspection {
 
   /** Specs or types as `[kind, definition]`. Elixir extracts them on the node. For Erlang, we read the whole AST. */
   async #attributes(module: string, fetch: string, kinds: readonly string[]): Promise<[string, Term][] | undefined> {
-    if (module.startsWith('Elixir.')) {
-      const found = okValue(await this.#ask('Elixir.Code.Typespec', fetch, [module]))
-      if (!isList(found)) return undefined
-      return found.map((it) => (fetch === 'fetch_specs' ? ['spec', it] : [text(items(it)[0]), items(it)[1]]))
-    }
+    if (!module.startsWith('Elixir.')) return await this.#erlangAttributes(module, kinds)
+    const found = okValue(await this.#ask('Elixir.Code.Typespec', fetch, [module]))
+    if (!isList(found)) return undefined
+    return found.map((it) => (fetch === 'fetch_specs' ? ['spec', it] : [text(items(it)[0]), items(it)[1]]))
+  }
 
+  async #erlangAttributes(module: string, kinds: readonly string[]): Promise<[string, Term][] | undefined> {
     const forms = await getOrAdd(this.#replies, module, () => this.#abstractCode(module))
     if (!isList(forms)) return undefined
     // {attribute, Anno, Kind, Definition}

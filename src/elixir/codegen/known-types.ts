@@ -14,7 +14,7 @@ const NAME: Shape = { kind: 'scalar', name: 'atom', form: 'name' }
 
 const keyword: Build = ([value = TERM]) => ({ kind: 'keyword', fields: [], rest: value })
 
-/** Built-in types without parts. Those that are missing, such as records, are treated as `term()`. */
+/** Built-in types without parts. Those that are missing are treated as `term()`. */
 export const BUILT_IN_TYPES: ReadonlyMap<string, Build> = new Map([
   ...scalars({
     atom: 'atom',

@@ -49,8 +49,8 @@ export type Shape =
   /** `form` changes only the TypeScript type: a `name` is an atom other than nil or a boolean, such as a module. */
   | { readonly kind: 'scalar'; readonly name: ScalarName; readonly form?: 'name' | 'bitstring' }
   | { readonly kind: 'dateTime' | 'naiveDateTime' | 'time'; readonly precision?: Precision }
-  /** An atom, by its text. */
-  | { readonly kind: 'literal'; readonly atom: string }
+  /** An atom, by its text. `isAbsent` marks Erlang's `undefined`, which is `undefined` in JavaScript too. */
+  | { readonly kind: 'literal'; readonly atom: string; readonly isAbsent?: boolean }
   | { readonly kind: 'opaque' | 'variable'; readonly name: string }
   /**
    * `items` of a `record` or `map` are the key and the value. A `tuple` without items has any size. `params` may have a
@@ -162,7 +162,10 @@ export function union(shapes: readonly Shape[]): Shape {
   const flat = shapes.flatMap(unionMembers).filter((shape) => !isScalar(shape, 'never'))
   const items = [...new Map(flat.map((shape) => [identify(shape), shape])).values()]
 
-  if (items.some((shape) => isScalar(shape, 'term'))) return TERM
+  if (items.some((shape) => isScalar(shape, 'term'))) {
+    const absent = items.find((shape) => shape.kind === 'literal' && shape.isAbsent)
+    return absent === undefined ? TERM : { kind: 'union', items: [scalar('other'), absent] }
+  }
   return items.length > 1 ? { kind: 'union', items } : (items[0] ?? scalar('never'))
 }
 

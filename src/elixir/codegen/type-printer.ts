@@ -55,10 +55,10 @@ const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
   uri: 'string',
 }
 
-/** `nil`, `true` and `false` are keywords in JavaScript. Other atoms are strings. */
-export function printAtom(atom: string): string {
+/** `nil`, `true` and `false` are keywords in JavaScript, as is Erlang's absent value. Other atoms are strings. */
+export function printAtom({ atom, isAbsent }: Extract<Shape, { kind: 'literal' }>): string {
   if (atom === 'nil') return 'null'
-  return atom === 'true' || atom === 'false' ? atom : quote(atom)
+  return isAbsent || atom === 'true' || atom === 'false' ? atom : quote(atom)
 }
 
 export function printType(shape: Shape, context: TypeContext): Code {
@@ -96,7 +96,7 @@ function printMembers(shape: Shape, context: TypeContext): Code[] {
 }
 
 function simplify(members: readonly Code[]): Code[] {
-  if (members.includes('unknown')) return ['unknown']
+  if (members.includes('unknown') || (members.includes('{}') && members.includes('undefined'))) return ['unknown']
   return withoutDuplicates(members).sort((a, b) => Number(a === 'null') - Number(b === 'null'))
 }
 
@@ -120,7 +120,7 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
     case 'time':
       return ['string']
     case 'literal':
-      return [printAtom(shape.atom)]
+      return [printAtom(shape)]
     case 'opaque':
       return [generic('Opaque', [{ kind: 'literal', atom: shape.name }])]
     case 'variable':
@@ -231,9 +231,8 @@ function printFields(shape: ObjectShape, context: TypeContext): Code[] {
   const members = shape.fields.flatMap(({ shape: value, isOptional }, i): Code[] => {
     const codes = printMembers(value, context)
     // An option or a key that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
-    if (isOptional && shape.kind !== 'struct' && context.position !== 'result' && flat(codes) !== 'unknown') {
-      codes.push('undefined')
-    }
+    const hasUndefined = flat(codes) === 'unknown' || codes.includes('undefined')
+    if (isOptional && shape.kind !== 'struct' && context.position !== 'result' && !hasUndefined) codes.push('undefined')
     const name = names[i] as string
     const hasAlias = isOptional && context.position === 'argument' && !names.includes(propertyAlias(name))
     const type = [isOptional ? '?: ' : ': ', codes.length === 1 ? codes : alternatives(codes)]

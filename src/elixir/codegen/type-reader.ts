@@ -1,6 +1,6 @@
 // Turns the forms of typespecs into shapes, and reads the named types that they use.
 import { moduleAlias } from '../client/names.ts'
-import { type AbstractForm, isBigInteger } from './forms.ts'
+import { type AbstractForm, isBigInteger, RECORD_TYPE_NAME } from './forms.ts'
 import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
 import { type DeclaredField, keepMapKeys, readSchemaFields } from './schemas.ts'
@@ -84,7 +84,7 @@ export class TypeReader {
   async read(form: AbstractForm, scope: Scope = NO_VARIABLES): Promise<Shape> {
     switch (form.kind) {
       case 'atom':
-        return { kind: 'literal', atom: form.name }
+        return { kind: 'literal', atom: form.name, ...(form.isAbsent && { isAbsent: true }) }
       case 'labelled':
         return await this.read(form.type, scope)
       case 'variable': {
@@ -303,7 +303,8 @@ export class TypeReader {
     const bound = form.kind === 'variable' ? scope.get(form.name) : undefined
     if (bound !== undefined) return await this.#members(bound.form, bound.scope, expanding)
 
-    if (form.kind === 'named') {
+    // A record is not expanded, or a list of records with one field would look like a keyword list.
+    if (form.kind === 'named' && !RECORD_TYPE_NAME.test(form.name)) {
       const qualified = `${moduleAlias(form.module)}.${form.name}`
       const key = `${qualified}/${form.args.length}`
       if (KNOWN_TYPES.has(qualified) || expanding.includes(key)) return [{ form, scope }]
@@ -326,7 +327,8 @@ function dictionary(key: Shape, value: Shape): Shape {
   const isText = (shape: Shape): boolean => {
     if (shape.kind === 'reference') return shape.target.shape !== undefined && isText(shape.target.shape)
     if (shape.kind === 'union') return shape.items.every(isText)
-    if (shape.kind === 'literal') return !['nil', 'true', 'false'].some((atom) => isLiteral(shape, atom))
+    if (shape.kind === 'literal')
+      return !shape.isAbsent && !['nil', 'true', 'false'].some((atom) => isLiteral(shape, atom))
     return isScalar(shape, 'string') || isScalar(shape, 'atom') || isScalar(shape, 'binary')
   }
 

@@ -100,7 +100,7 @@ describeOtp(
       expect(await queue.greet('Zoë')).toBe('Hello, Zoë')
       expect(await queue.take(1, ['a', 'b'])).toEqual({ ok: true, value: ['a'] })
       expect(await queue.take(3, [])).toEqual({ ok: false, error: undefined })
-      expect(await queue.depth([])).toBe('undefined')
+      expect(await queue.depth([])).toBeUndefined()
     })
 
     it('calls functions whose names and keys need escaping', async () => {

@@ -1,7 +1,10 @@
+import { inspect } from 'node:util'
 import { describe, expect, it } from 'vitest'
 import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { type ClientNode, createClient, params, type Type, t } from '../../../src/elixir/client/index.ts'
+import { encodeMarked } from '../../../src/erlang/term/encode.ts'
 import { decode, encode, parse, print, type Term } from '../../../src/erlang/term/index.ts'
+import { copyMessage } from '../../../src/erlang/term/message-copy.ts'
 
 type Fields = Record<string, unknown>
 
@@ -40,6 +43,10 @@ describe.each([
     expect(await send({ ...order, state: 'sent' }, type)).toBe('#{id => 7,line_total => 2.0,state => sent}')
   })
 
+  it('has not gained a key that is undefined', async () => {
+    expect(await send({ ...(await receive(ORDER)), note: undefined }, type)).toBe(ORDER)
+  })
+
   it('can gain string keys', async () => {
     expect(await send({ ...(await receive(SETTINGS)), lineGap: 1 }, type)).toContain('<<"lineGap">> => 1')
   })
@@ -64,6 +71,19 @@ describe('the spread of a received map', () => {
     const outer = await receive('#{order => #{state => paid}}')
     const nested = { ...outer, order: { ...(outer.order as Fields), note: 'x' } }
     expect(await send(nested)).toBe('#{order => #{state => paid,note => <<"x">>}}')
+  })
+
+  it.each([
+    ['#{id => 7,token => secret}', t.term],
+    ['#{<<"id">> => 7,<<"token">> => <<"secret">>}', t.term],
+    ['[{id,7},{token,secret},{token,secret}]', t.keyword()],
+  ])('does not reveal a field that was removed from %s', async (text, type) => {
+    const { token: _token, ...rest } = await receive(text, type)
+    for (const value of [rest, copyMessage(rest as Term, {})]) {
+      const stored = Buffer.from(encodeMarked(value as Term)).toString()
+      const logged = inspect(value, { depth: null, showHidden: true, getters: true })
+      expect([await send(value), stored, logged, JSON.stringify(value)].join()).not.toMatch(/token|secret/)
+    }
   })
 
   it('stays a keyword list', async () => {
