@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, Tuple } from '../../erlang/term/term.ts'
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { lacksDefaults, needsDefaults } from './defaults.ts'
-import { findOrigin, remember, secretsOf, structName } from './origin.ts'
+import { findOrigin, remember, rememberMap, secretsOf, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
 import { canDecode, type Decode, defineType, type Part, type Type, term } from './type.ts'
 
@@ -175,7 +175,8 @@ function dictionary(key: Type, item: Type, form: 'Map' | 'object'): Type {
     },
     decode(received, decode) {
       const pairs = Array.from(decodeKeys(received, key, decode), ([name, it]) => [name, decode(it[1], item)] as const)
-      return remember(form === 'Map' ? new Map(pairs) : Object.fromEntries(pairs), received, type)
+      if (form === 'Map') return remember(new Map(pairs), received, type)
+      return rememberMap(Object.fromEntries(pairs), received, type, decode)
     },
   })
   return type

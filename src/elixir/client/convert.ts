@@ -15,7 +15,7 @@ import { definedEntries, isArray, list, map, record, set, tuple } from './collec
 import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
-import { findOrigin, markForSpreads, moduleOf, remember, spreadOrigins, type ValueOrigin } from './origin.ts'
+import { findOrigin, moduleOf, remember, spreadOrigins, type ValueOrigin } from './origin.ts'
 import { distinctForms, isRestoredFrom, outlineOf, withOrigin } from './outline.ts'
 import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
@@ -87,17 +87,13 @@ export const decode: Decode = createDecode()
  */
 export function createDecode(onSuspect?: () => void, marksMaps = false): Decode {
   const convert = (term: Term, type?: Type): unknown => {
-    const value = convertOnly(term, type)
-    if (marksMaps && isPlainObject(value) && (isBareMap(term) || isList(term))) markForSpreads(value)
-    return value
-  }
-  const convertOnly = (term: Term, type?: Type): unknown => {
     if (type !== undefined && canDecode(type, term)) return type.decode(term, convert)
     if (type !== undefined) onSuspect?.()
     const inferred = inferFromTerm(term)
     return inferred === undefined ? term : inferred.decode(term, convert)
   }
   convert.onSuspect = onSuspect
+  convert.marksMaps = marksMaps
   return convert
 }
 

@@ -8,7 +8,7 @@ import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { keyFor, optionAliases, propertyNames, toCamelCase } from './names.ts'
-import { findOrigin, moduleOf, remember } from './origin.ts'
+import { findOrigin, moduleOf, rememberMap } from './origin.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
 import {
   term as anyTerm,
@@ -138,7 +138,7 @@ export function object(fields?: Fields, rest?: Type): Type {
       }
       return atomMap(converter.encode(properties, encoding, before))
     },
-    decode: (term, decode) => remember(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type),
+    decode: (term, decode) => rememberMap(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type, decode),
   })
   return type
 }
@@ -215,7 +215,7 @@ export function keyword(fields?: Fields, rest?: Type): Type {
       })
       return [...pairs, ...Array.from(pending, ([key, item]) => tuple(atom(key), item))]
     },
-    decode: (term, decode) => remember(converter.decode(keywordFields(term), decode), term, type),
+    decode: (term, decode) => rememberMap(converter.decode(keywordFields(term), decode), term, type, decode),
   })
   return type
 }

@@ -1,14 +1,12 @@
 // JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
 // struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
 import { inspect } from 'node:util'
-import { setLatest } from '../../base/maps.ts'
 import { labelOf, noteLabel, ORIGIN, origins } from '../../erlang/term/labeled-maps.ts'
-import { phash2Binary } from '../../erlang/term/phash2.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { type RecordMeta, readMeta } from './record-meta.ts'
 import { structModule } from './terms.ts'
-import type { Type } from './type.ts'
+import type { Decode, Type } from './type.ts'
 
 /** The current value of a redacted field. */
 export interface Secret {
@@ -95,14 +93,32 @@ const MAX_SPREAD_MARKS = 1000
 /** One symbol for each recent set of keys, so that `{ ...a, ...b }` keeps both marks unless `b` replaces all of `a`. */
 const spreadMarks = new Map<number, symbol>()
 
-/** Repeats the origin of a map or a keyword list in a symbol property, because a spread copies nothing else. */
-export function markForSpreads(value: object): void {
-  const keys = Object.keys(value)
-  if (keys.length === 0) return
-  const hash = phash2Binary(keys.join(), 2 ** 32)
-  const mark = spreadMarks.get(hash) ?? Symbol('tsunagi.elixir')
-  setLatest(spreadMarks, hash, mark, MAX_SPREAD_MARKS)
-  Reflect.set(value, mark, origins.get(value))
+/** Remembers a map or a keyword list. A client repeats the origin in a symbol property, because a spread copies nothing else. */
+export function rememberMap(value: Record<PropertyKey, unknown>, term: Term, type: Type, decode: Decode): object {
+  const origin = new ValueOrigin(term, type)
+  origins.set(value, origin)
+  const keys = decode.marksMaps ? Object.keys(value) : []
+  if (keys.length === 0) return value
+
+  const hash = hashKeys(keys)
+  let mark = spreadMarks.get(hash)
+  if (mark === undefined) {
+    if (spreadMarks.size >= MAX_SPREAD_MARKS) spreadMarks.clear()
+    mark = Symbol('tsunagi.elixir')
+    spreadMarks.set(hash, mark)
+  }
+  value[mark] = origin
+  return value
+}
+
+/** FNV-1a. It runs for every row of a result, so it allocates nothing. */
+function hashKeys(keys: readonly string[]): number {
+  let hash = 0x811c9dc5 | 0
+  for (const key of keys) {
+    for (let i = 0; i < key.length; i++) hash = Math.imul(hash ^ key.charCodeAt(i), 0x01000193)
+    hash = Math.imul(hash, 0x01000193)
+  }
+  return hash
 }
 
 /** The origins of the maps that were spread into a new object. Empty if the object is itself a map or a struct from Elixir. */

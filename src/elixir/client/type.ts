@@ -48,6 +48,8 @@ export interface Decode {
   (term: Term, type?: Type): unknown
   /** Called when a term may not fit its type. */
   readonly onSuspect?: (() => void) | undefined
+  /** Whether the spreads of converted maps go back like them. */
+  readonly marksMaps?: boolean
 }
 
 /** One conversion to Elixir, as the types of collections see it. */
