@@ -2851,11 +2851,18 @@ function rejectIterable(object) {
 }
 function rejectSubclassFields(value) {
 	const prototype = Object.getPrototypeOf(value);
-	if (prototype === Buffer.prototype || prototype === Map.prototype || prototype === null || isTermObject(value)) return;
+	if (prototype === Map.prototype || prototype === Set.prototype) return rejectNamedProperty(value);
+	if (prototype === Buffer.prototype || prototype === null || isTermObject(value)) return;
 	const name = prototype.constructor?.name;
 	const builtIn = builtInName(value);
 	if (builtIn === void 0 || name === builtIn || name === "Buffer" || !hasFields(value, builtIn)) return;
 	throw new EncodeError(`a subclass of ${builtIn} (${name || "anonymous"}) would lose its fields (convert it to plain data, or register its class in \`types\`)`);
+}
+function rejectNamedProperty(collection) {
+	for (const name in collection) {
+		if (!Object.hasOwn(collection, name)) continue;
+		throw new EncodeError(`a Map or a Set would lose its property ${JSON.stringify(name)} (call set() or add() instead)`);
+	}
 }
 function builtInName(value) {
 	if (Array.isArray(value)) return "Array";
