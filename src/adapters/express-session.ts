@@ -5,22 +5,25 @@ import { errorMessage } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import { rejectPositionalTtl, withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
-import { noChange, type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
+import { deleteKey, noChange, type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
 import { lifetime, remainingMs } from './expiry.ts'
-import { milliseconds, storeKey } from './input.ts'
+import { attempt, milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
 import { type ConsistentStoreOptions, OrderedAccess } from './ordered-access.ts'
 import {
   type CookieSettings,
   cookieSettings,
+  copyCookie,
   decodeSession,
   type EncodedSession,
   encodeSession,
+  generationOf,
   isSameCookie,
   type MarkedCookie,
   markOf,
   originMark,
   renewed,
+  type SessionExtras,
 } from './session-format.ts'
 
 export type { ConsistentStoreOptions } from './ordered-access.ts'
@@ -37,7 +40,8 @@ const {
 /** The lifetime of a session whose cookie has no expiry, as in connect-redis. */
 const DEFAULT_TTL_MS = 24 * 3_600_000
 
-type Callback<T> = (error: unknown, result?: T) => void
+/** A method's parameters are compared loosely, which also admits the callbacks of `@fastify/session`. */
+type Callback<T> = { done(error: unknown, result?: T): void }['done']
 type CreateSession = SessionStoreType['createSession']
 type SessionEntry = StoreEntry<string>
 
@@ -54,10 +58,11 @@ interface Origin {
   readonly mark: string
   /** Unknown for a copy, of which only the mark is left. */
   readonly sessions?: Store
-  readonly version?: Version
+  readonly key?: string
+  readonly version?: Version | undefined
 }
 
-/** Shared by all adapters, because the mark does not tell the stores of two clusters apart. */
+/** Shared by all adapters, because a session can be loaded through one and saved through another. */
 const origins = new WeakMap<object, Origin>()
 
 /** The prototype of a marked `Cookie`, whose own `toJSON` lists only the attributes that it knows. */
@@ -110,7 +115,7 @@ export class TsunagiSessionStore extends SessionStore {
 
       const session = decodeSession(entry)
       this.#results.set(session, entry)
-      setOrigin(session, { mark: originMark(sessions, key), sessions, version: entry.version }, true)
+      setOrigin(session, originOf(sessions, key, entry.version), true)
       return session
     })
   }
@@ -131,21 +136,23 @@ export class TsunagiSessionStore extends SessionStore {
     // Serialized immediately, as by connect-redis, because the caller may modify the session afterwards.
     const encoded = attempt(() => {
       if (session instanceof Session) this.#baselines.set(session, { cookie: cookieSettings(session) })
-      return encodeSession(session, this.#ttlMs)
+      // A session that express-session has constructed is no copy, even if it was given the cookie of its predecessor.
+      const isOriginal = session instanceof Session && Object.hasOwn(session, 'req')
+      const copied = isOriginal ? undefined : markOf(session)
+      return { next: encodeSession(session, this.#ttlMs), generation: generationOf(session, id), copied }
     })
 
     return this.#run(done, async (sessions) => {
       const key = storeKey(id)
-      const next = encoded()
-      const mark = originMark(sessions, key)
+      const { next, generation, copied } = encoded()
       const remember = (version: Version | undefined): void => {
         const hasOwnCookie = session instanceof Session && session.cookie instanceof Cookie
-        if (version !== undefined) setOrigin(session, { mark, sessions, version }, hasOwnCookie)
+        if (version !== undefined) setOrigin(session, originOf(sessions, key, version), hasOwnCookie)
       }
-      // A session that express-session has constructed is no copy, even if it was given the cookie of its predecessor.
-      const isOriginal = session instanceof Session && Object.hasOwn(session, 'req')
-      const origin: Origin | undefined = origins.get(session) ?? (isOriginal ? undefined : markOf(session))
-      if (origin?.mark !== mark || (origin.sessions ?? sessions) !== sessions || next.lifetimeMs <= 0) {
+      const origin: Origin | undefined = origins.get(session) ?? copied
+      // A recovery changes the store's marks, but not the object.
+      const isFromHere = origin?.sessions === sessions && origin.key === key
+      if (!isFromHere && origin?.mark !== originMark(sessions, key)) {
         return remember(await this.#access.write(key, () => write(sessions, key, next)))
       }
 
@@ -153,7 +160,8 @@ export class TsunagiSessionStore extends SessionStore {
         // With `resave`, express-session saves on every request, even if nothing has changed.
         const isUnchanged = loaded !== undefined && isUpToDate(loaded, next)
         if (isUnchanged && loaded.version.equals((await sessions.getEntry(key))?.version)) return
-        remember(await overwrite(sessions, key, next, origin.version))
+        const isCurrent = (stored: string): boolean => generationOf(JSON.parse(stored), id) === generation
+        remember(await overwrite(sessions, key, next, origin.version, isCurrent))
       })
     })
   }
@@ -171,10 +179,7 @@ export class TsunagiSessionStore extends SessionStore {
       const next = encoded()
       let isSaved = false
       const save = async (entry: SessionEntry | undefined): Promise<void> => {
-        if (
-          entry === undefined ||
-          (JSON.parse(entry.value).__fastifySessionMetadata?.generation ?? id) !== generation
-        ) {
+        if (entry === undefined || generationOf(JSON.parse(entry.value), id) !== generation) {
           throw Object.assign(new Error('the session was destroyed or regenerated'), { code: 'ENOENT' })
         }
         isSaved = await replace(sessions, key, entry, next)
@@ -182,6 +187,7 @@ export class TsunagiSessionStore extends SessionStore {
 
       // A conflict means that another request has saved the session. Within one generation, the last save wins.
       while (!isSaved) await this.#access.update(sessions, key, () => sessions.getEntry<string>(key), save)
+      setOrigin(session as SessionData, originOf(sessions, key, undefined), false)
     })
   }
 
@@ -191,14 +197,19 @@ export class TsunagiSessionStore extends SessionStore {
    */
   override touch(id: string, session: SessionData, done?: Callback<void>): Promise<void> {
     const baseline = this.#baselines.get(session)
+    const snapshot = attempt(() => ({
+      cookie: copyCookie(session),
+      generation: generationOf(session, id),
+      hasSameCookie: baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session)),
+    }))
 
     return this.#run(done, async (sessions) => {
       const key = storeKey(id)
-      const { cookie } = session
+      const { cookie, generation, hasSameCookie } = snapshot()
 
-      if (baseline !== undefined && isSameCookie(baseline.cookie, cookieSettings(session))) {
+      if (hasSameCookie) {
         // The common case needs no round trip: any write that this node missed has already renewed the session.
-        const loaded = sessions.keep === 'none' ? baseline.entry : undefined
+        const loaded = sessions.keep === 'none' ? baseline?.entry : undefined
         if (loaded !== undefined && isUpToDate(loaded, renewed(loaded, this.#ttlMs))) return
 
         const entry = await sessions.getEntry<string>(key)
@@ -216,7 +227,8 @@ export class TsunagiSessionStore extends SessionStore {
         key,
         () => sessions.getEntry<string>(key),
         async (entry) => {
-          if (entry !== undefined) await replace(sessions, key, entry, touched(entry))
+          if (entry === undefined || generationOf(JSON.parse(entry.value), id) !== generation) return
+          await replace(sessions, key, entry, touched(entry))
         },
       )
     })
@@ -233,7 +245,11 @@ export class TsunagiSessionStore extends SessionStore {
   override all(done?: Callback<(SessionData & { id: string })[]>): Promise<(SessionData & { id: string })[]> {
     return this.#scan(done, async (sessions) => {
       const found: (SessionData & { id: string })[] = []
-      for await (const [id, entry] of sessions.scan<string>()) found.push({ ...decodeSession(entry), id })
+      for await (const [id, entry] of sessions.scan<string>()) {
+        const session = { ...decodeSession(entry), id }
+        setOrigin(session, originOf(sessions, id, entry.version), true)
+        found.push(session)
+      }
       return found
     })
   }
@@ -253,7 +269,7 @@ export class TsunagiSessionStore extends SessionStore {
   }
 
   override clear(done?: Callback<void>): Promise<void> {
-    return this.#scan(done, async (sessions) => void (await sessions.clear()))
+    return this.#run(done, (sessions) => this.#access.clear(sessions, sessions))
   }
 
   #scan<T>(done: Callback<T> | undefined, work: (sessions: Store) => Promise<T>): Promise<T> {
@@ -277,24 +293,21 @@ export class TsunagiSessionStore extends SessionStore {
   }
 }
 
-/** @param hasOwnCookie false if the application made the cookie, which unrelated sessions may then share */
-function setOrigin(session: SessionData, origin: Origin, hasOwnCookie: boolean): void {
-  if (new Object(session) === session) origins.set(session, origin)
-  if (!hasOwnCookie || new Object(session.cookie) !== session.cookie) return
-  Reflect.set(session.cookie, 'storedAs', origin.mark)
-  if (Object.getPrototypeOf(session.cookie) === Cookie.prototype) Reflect.setPrototypeOf(session.cookie, MARKED_COOKIE)
+function originOf(sessions: Store, key: string, version: Version | undefined): Origin {
+  return { mark: originMark(sessions, key), sessions, key, version }
 }
 
-/** Runs `compute` now. The returned function returns its result, or throws its error. */
-function attempt<T>(compute: () => T): () => T {
-  try {
-    const result = compute()
-    return () => result
-  } catch (error) {
-    return () => {
-      throw error
-    }
-  }
+/** @param isOwn false if the application made the session or its cookie, which it may then reuse for unrelated sessions */
+function setOrigin(session: SessionData & SessionExtras, origin: Origin, isOwn: boolean): void {
+  if (new Object(session) !== session) return
+  origins.set(session, origin)
+
+  const hasCookie = new Object(session.cookie) === session.cookie
+  const isMarkedOnTop = (session.__fastifySessionMetadata ?? session.__storedAs) !== undefined
+  if (isMarkedOnTop || (isOwn && !hasCookie)) Reflect.set(session, '__storedAs', origin.mark)
+  if (!isOwn || !hasCookie) return
+  Reflect.set(session.cookie, 'storedAs', origin.mark)
+  if (Object.getPrototypeOf(session.cookie) === Cookie.prototype) Reflect.setPrototypeOf(session.cookie, MARKED_COOKIE)
 }
 
 /** Whether the entry has this content and lives long enough, so that writing it again is unnecessary. */
@@ -319,7 +332,7 @@ async function write(
 }
 
 /**
- * Writes a session only if it still exists. Among requests that save it, the last one wins.
+ * Writes a session only if it still exists, and has not been regenerated. Among requests that save it, the last one wins.
  *
  * @param known the version that is probably current, which saves a read
  */
@@ -328,6 +341,7 @@ async function overwrite(
   key: string,
   next: EncodedSession,
   known: Version | undefined,
+  isCurrent: (stored: string) => boolean,
 ): Promise<Version | undefined> {
   try {
     if (known !== undefined) return await write(sessions, key, next, known)
@@ -335,9 +349,14 @@ async function overwrite(
     if (!isConflict(error)) throw error
   }
 
-  const change = (stored: string | undefined): string | typeof noChange => (stored === undefined ? noChange : next.text)
-  const { value, version } = await sessions.update<string>(key, change, lifetime(next.lifetimeMs + next.graceMs))
-  return value === undefined ? undefined : version
+  const isExpired = next.lifetimeMs <= 0
+  const change = (stored: string | undefined): string | symbol => {
+    if (stored === undefined || !isCurrent(stored)) return noChange
+    return isExpired ? deleteKey : next.text
+  }
+  const options = isExpired ? {} : lifetime(next.lifetimeMs + next.graceMs)
+  const { value, version } = await sessions.update<string>(key, change, options)
+  return value === next.text ? version : undefined
 }
 
 /** Writes a session. Returns false if another request has saved or destroyed it since `entry` was read. */

@@ -53,9 +53,11 @@ export class TsunagiPubSub extends PubSubEngine {
 
   /** Resolves when the event has been sent. */
   async publish(trigger: string, payload: unknown): Promise<void> {
+    // Serialized before the caller can edit it.
+    const json = JSON.stringify(payload)
     const { pubsub, discovered } = await this.#opened
     await discovered
-    pubsub.broadcast(text(trigger), JSON.stringify(payload), INTERNAL_PROTOCOL)
+    pubsub.broadcast(text(trigger), json, INTERNAL_PROTOCOL)
   }
 
   /** Resolves once the subscription is active, so that it receives later events from any node. */

@@ -38,3 +38,18 @@ export function numeric(given: unknown, option: string, expected = 'a number'): 
 export function milliseconds(given: unknown, option: string): number | undefined {
   return given ? numeric(given, option, 'milliseconds') : undefined
 }
+
+/**
+ * Runs `compute` now, before the caller can edit the arguments that it reads. The returned function returns its result, or
+ * throws its error.
+ */
+export function attempt<T>(compute: () => T): () => T {
+  try {
+    const result = compute()
+    return () => result
+  } catch (error) {
+    return () => {
+      throw error
+    }
+  }
+}

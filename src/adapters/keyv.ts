@@ -136,18 +136,18 @@ export class KeyvTsunagi extends EventEmitter {
    * @param expiry a duration or a Unix timestamp, in milliseconds. The value never expires if this is 0 or omitted
    */
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
-    return this.#attempt('write', false, () =>
-      this.#withKey('write', key, async (values, storedKey) => {
+    return this.#attempt('write', false, () => {
+      // Keyv passes a string unless serialization is disabled. Anything else is copied before the caller can edit it.
+      const written = typeof value === 'string' || value === undefined ? value : JSON.parse(JSON.stringify(value))
+
+      return this.#withKey('write', key, async (values, storedKey) => {
         const time = milliseconds(expiry, 'ttl')
         const ttl = time !== undefined && this.#isTimestamp(time) ? time - Date.now() : time
-
-        // Keyv passes a string unless serialization is disabled.
-        const written = typeof value === 'string' || value === undefined ? value : JSON.parse(JSON.stringify(value))
         if (written === undefined || (ttl !== undefined && ttl <= 0)) await values.delete(storedKey)
         else await values.put(storedKey, written, ttl === undefined ? {} : lifetime(ttl))
         return true
-      }),
-    )
+      })
+    })
   }
 
   setMany(entries: readonly KeyvEntry[]): Promise<boolean[]> {
@@ -170,10 +170,9 @@ export class KeyvTsunagi extends EventEmitter {
   /** Deletes all keys in the current namespace or, if no namespace is set, the keys outside any namespace. */
   async clear(): Promise<void> {
     const namespace = this.#namespace
-    await this.#attempt('write', 0, async () => {
+    await this.#attempt('write', undefined, async () => {
       const { store } = await this.#open()
-      await this.#access.beforeScan(store)
-      return await this.#inNamespace(store, namespace).clear()
+      await this.#access.clear(store, this.#inNamespace(store, namespace))
     })
   }
 

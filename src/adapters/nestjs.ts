@@ -24,6 +24,7 @@ import {
 import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
+import { attempt } from './input.ts'
 import { NestBalancer } from './nestjs-balancer.ts'
 import { type EndpointAddress, type EndpointListener, type NestEndpoint, openMeshEndpoint } from './nestjs-endpoint.ts'
 import { RunningHandlers } from './nestjs-handlers.ts'
@@ -257,6 +258,12 @@ interface PendingRequest {
   readonly callback: (reply: WritePacket) => void
 }
 
+interface PreparedPacket {
+  readonly endpoint: NestEndpoint
+  readonly pattern: string
+  readonly text: string
+}
+
 /**
  * Sends requests and events to the microservices on all nodes. A request fails immediately if no node handles its
  * pattern, or when the node that handles it is lost.
@@ -311,9 +318,10 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const { id } = this.assignPacketId(packet)
     const reply = bindContext(callback)
     let isWanted = true
+    const prepared = attempt(() => this.#prepare(packet))
     const lateServer = this.#running?.endpoint.awaitServer?.(this.normalizePattern(packet.pattern))
-    if (lateServer === undefined) this.#request(id, packet, reply)
-    else void lateServer.then(() => isWanted && this.#request(id, packet, reply))
+    if (lateServer === undefined) this.#request(id, prepared, reply)
+    else void lateServer.then(() => isWanted && this.#request(id, prepared, reply))
 
     return () => {
       isWanted = false
@@ -321,9 +329,10 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     }
   }
 
-  #request(id: string, packet: ReadPacket, callback: PendingRequest['callback']): void {
+  #request(id: string, prepared: () => PreparedPacket, callback: PendingRequest['callback']): void {
     try {
-      const { endpoint, pattern, text } = this.#prepare(packet)
+      if (this.#running === undefined) throw new TsunagiError('ERR_CLOSED', 'the client is closed')
+      const { endpoint, pattern, text } = prepared()
       const servers = endpoint.servers(pattern)
       const server = this.#running?.balancer.choose(servers)
       if (server === undefined) {
@@ -381,7 +390,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     await endpoint.discover()
   }
 
-  #prepare(packet: ReadPacket): { endpoint: NestEndpoint; pattern: string; text: string } {
+  #prepare(packet: ReadPacket): PreparedPacket {
     if (this.#running === undefined) throw new TsunagiError('ERR_CLOSED', 'the client is closed')
     const { endpoint } = this.#running
     const pattern = this.normalizePattern(packet.pattern)

@@ -1,5 +1,5 @@
 import { getOrAdd } from '../base/maps.ts'
-import type { Store, StoreOptions } from '../store/index.ts'
+import type { Store, StoreOptions, Values } from '../store/index.ts'
 
 /** Options of the session store and the Keyv adapter: the options of `node.store`, plus `consistent`. */
 export interface ConsistentStoreOptions extends StoreOptions {
@@ -12,6 +12,9 @@ export interface ConsistentStoreOptions extends StoreOptions {
 }
 
 type Mode = 'shared' | 'exclusive'
+
+/** The lock that a clear holds, and that later operations pass through. No stored key is empty. */
+const ALL_KEYS = ''
 
 /** A fair readers-writer lock. */
 interface Lock {
@@ -40,57 +43,79 @@ export class OrderedAccess {
   async read<T>(store: Store, key: string, read: () => Promise<T>): Promise<T> {
     if (!this.#isConsistent) return read()
 
-    await this.#acquire(key, 'shared')
-    try {
-      await store.catchUp()
-      return await read()
-    } finally {
-      this.#release(key)
-    }
+    return this.#afterClears(() => this.#hold(key, 'shared', () => store.catchUp().then(read)))
   }
 
   /** Calls `write` after earlier operations on the key. Later operations do not wait for its acknowledgment. */
   async write<T>(key: string, write: () => Promise<T>): Promise<T> {
-    if (!this.#locks.has(key)) return write()
-
-    await this.#acquire(key, 'exclusive')
-    try {
-      return write()
-    } finally {
-      this.#release(key)
-    }
+    return this.#afterClears(() => this.#start(key, 'exclusive', write))
   }
 
   /** Like {@link write}, for a write that may take several attempts. Later operations wait until it has settled. */
-  async writeExclusively(key: string, write: () => Promise<void>): Promise<void> {
-    const waiting = this.#acquire(key, 'exclusive')
-    try {
-      if (waiting !== undefined) await waiting
-      await write()
-    } finally {
-      this.#release(key)
-    }
+  writeExclusively(key: string, write: () => Promise<void>): Promise<void> {
+    return this.#afterClears(() => this.#hold(key, 'exclusive', write))
   }
 
   /** Like {@link read} followed by {@link write}, with no other operation on the key in between. */
   async update<R>(store: Store, key: string, read: () => Promise<R>, write: (found: R) => Promise<void>) {
-    if (!this.#isConsistent) return write(await read())
+    return this.#afterClears(async () => {
+      if (!this.#isConsistent) return write(await read())
 
-    await this.#acquire(key, 'exclusive')
-    try {
-      await store.catchUp()
-      return write(await read())
-    } finally {
-      this.#release(key)
-    }
+      await this.#acquire(key, 'exclusive')
+      try {
+        await store.catchUp()
+        return write(await read())
+      } finally {
+        this.#release(key)
+      }
+    })
+  }
+
+  /** Clears `values` after all earlier operations. Later writes and consistent reads wait until it has settled. */
+  clear(store: Store, values: Values): Promise<void> {
+    return this.#hold(ALL_KEYS, 'exclusive', async () => {
+      await this.#catchUpOnAll(store)
+      await values.clear()
+    })
   }
 
   /** Resolves when the local copy of all keys is up to date. */
   async beforeScan(store: Store): Promise<void> {
-    if (!this.#isConsistent) return
+    if (this.#isConsistent) await this.#afterClears(() => this.#catchUpOnAll(store))
+  }
 
-    await Promise.all(Array.from(this.#locks.keys(), (key) => this.write(key, async () => {})))
-    await store.catchUp()
+  async #catchUpOnAll(store: Store): Promise<void> {
+    const keys = [...this.#locks.keys()].filter((key) => key !== ALL_KEYS)
+    await Promise.all(keys.map((key) => this.#start(key, 'exclusive', async () => {})))
+    if (this.#isConsistent) await store.catchUp()
+  }
+
+  #afterClears<T>(work: () => Promise<T>): Promise<T> {
+    return this.#start(ALL_KEYS, 'shared', work)
+  }
+
+  /** Starts `work` in its turn, and releases the lock without waiting for the result. */
+  #start<T>(key: string, mode: Mode, work: () => Promise<T>): Promise<T> {
+    if (!this.#locks.has(key)) return work()
+
+    return Promise.resolve(this.#acquire(key, mode)).then(() => {
+      try {
+        return work()
+      } finally {
+        this.#release(key)
+      }
+    })
+  }
+
+  /** Starts `work` in its turn, and holds the lock until it has settled. */
+  async #hold<T>(key: string, mode: Mode, work: () => Promise<T>): Promise<T> {
+    const waiting = this.#acquire(key, mode)
+    try {
+      if (waiting !== undefined) await waiting
+      return await work()
+    } finally {
+      this.#release(key)
+    }
   }
 
   #acquire(key: string, mode: Mode): Promise<void> | undefined {

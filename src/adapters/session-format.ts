@@ -2,7 +2,8 @@
 // that only uses a session does not change the stored string.
 import { hash } from 'node:crypto'
 import type { SessionData } from 'express-session'
-import type { StoreEntry } from '../store/index.ts'
+import { STORE_ID } from '../node/internals.ts'
+import type { Store, StoreEntry } from '../store/index.ts'
 import { toApplicationTime } from './expiry.ts'
 
 const MAX_GRACE_MS = 60_000
@@ -28,17 +29,29 @@ export interface MarkedCookie {
   readonly storedAs?: unknown
 }
 
+/** The fields that can be at the top level of a session, besides its data. */
+export interface SessionExtras {
+  /** The mark, where a cookie cannot carry it: Hono's sessions have none, and Fastify rebuilds its cookies. */
+  readonly __storedAs?: unknown
+  readonly __fastifySessionMetadata?: { readonly generation?: unknown }
+}
+
 /**
  * Names the place of a stored session. Even a deep copy keeps this mark, which tells it from a new session. It is a hash,
  * because applications log sessions and send them to scripts, and the key is a secret.
  */
-export function originMark({ name }: { readonly name: string }, key: string): string {
-  return hash('sha256', `${name}\0${key}`, 'base64url').slice(0, 16)
+export function originMark(sessions: Store, key: string): string {
+  return hash('sha256', `${Reflect.get(sessions, STORE_ID)}\0${sessions.name}\0${key}`, 'base64url').slice(0, 16)
 }
 
-export function markOf(session: SessionData | undefined): { readonly mark: string } | undefined {
-  const mark = (session?.cookie as MarkedCookie | undefined)?.storedAs
+export function markOf(session: (SessionData & SessionExtras) | undefined): { readonly mark: string } | undefined {
+  const mark = session?.__storedAs ?? (session?.cookie as MarkedCookie | undefined)?.storedAs
   return typeof mark === 'string' ? { mark } : undefined
+}
+
+/** `@fastify/session` keeps the key of a session that it regenerates, and changes only its generation. */
+export function generationOf(session: object | undefined, id: string): unknown {
+  return (session as SessionExtras | undefined)?.__fastifySessionMetadata?.generation ?? id
 }
 
 /** @throws TypeError if JSON cannot represent the session */
@@ -51,7 +64,7 @@ export function encodeSession(session: SessionData, defaultLifetimeMs: number): 
   const lifetimeMs = (isImported ? undefined : untilExpiry) ?? originalMaxAge ?? defaultLifetimeMs
   if (!(lifetimeMs > 0)) return EXPIRED
 
-  const { cookie, ...data }: SessionData = JSON.parse(JSON.stringify(session))
+  const { cookie, __storedAs, ...data }: SessionData & SessionExtras = JSON.parse(JSON.stringify(session))
   // `@fastify/session` would turn a fixed expiry date into a rolling one if the cookie had a maximum age.
   const hasFixedExpiry = cookie?.originalMaxAge === null && 'originalExpires' in cookie
   const lifetime = hasFixedExpiry ? {} : { originalMaxAge, expires: expires ? undefined : cookie?.expires }
@@ -79,6 +92,12 @@ export function renewed({ value }: StoreEntry<string>, defaultLifetimeMs: number
 /** A copy of a cookie's settings. */
 export function cookieSettings({ cookie }: SessionData): CookieSettings {
   return JSON.parse(JSON.stringify(cookie))
+}
+
+/** A copy of a cookie for {@link encodeSession}, which must be able to tell a `Date` from a string. */
+export function copyCookie(session: SessionData): SessionData['cookie'] {
+  const { cookie } = session
+  return cookie && ({ ...cookieSettings(session), expires: structuredClone(cookie.expires) } as SessionData['cookie'])
 }
 
 /** Whether two cookies are equal apart from their expiry time and their mark. */

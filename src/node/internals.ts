@@ -20,3 +20,6 @@ export function notifyPeer(node: NodeInternals, from: Pid, peer: string, name: A
     if (!(error instanceof TsunagiError)) throw error
   }
 }
+
+/** The key of a store's `StoreEngine.id`, for adapters. */
+export const STORE_ID = Symbol.for('tsunagi.store-id')

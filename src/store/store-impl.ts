@@ -9,7 +9,7 @@ import { wallClock } from '../base/timers.ts'
 import { isUnexpected } from '../base/unexpected-errors.ts'
 import { WAIT_OPTIONS } from '../base/wait.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
-import { internalsOf } from '../node/internals.ts'
+import { internalsOf, STORE_ID } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { Change, EngineContext, EngineObserver, EngineStatus, ReadyOptions, StoreEngine } from './engine/engine.ts'
 import { FUNCTION_PREFIX } from './engine/function-keys.ts'
@@ -174,6 +174,10 @@ export class StoreImpl extends EmittingValues implements Store {
 
   get closed(): boolean {
     return this.#core.closed
+  }
+
+  get [STORE_ID](): string | undefined {
+    return this.#engine.id
   }
 
   get status(): EngineStatus {

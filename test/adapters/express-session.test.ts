@@ -246,6 +246,46 @@ it('saves a Fastify session only while its generation is stored, and keeps a fix
   expect((await store.get('id'))?.cookie).toMatchObject(JSON.parse(JSON.stringify(cookie)))
 })
 
+it('lets no write of an earlier generation undo what Fastify has regenerated', async () => {
+  await using scene = await open()
+  const { sessions, store } = scene
+  const fastify = (generation: string) => data(HOUR, { __fastifySessionMetadata: { generation } })
+  const [created, regenerated] = [fastify('id'), fastify('first')]
+  await sessions.set('id', created)
+  await sessions.compareAndSet('id', 'id', regenerated)
+  const loaded = await sessions.get('id')
+  // Fastify makes `request.session` from a stored session's fields, with a new cookie.
+  const inRequest = { ...loaded, ...data(HOUR) }
+  const stale = [created, regenerated, loaded, inRequest, structuredClone(regenerated), ...(await sessions.all())]
+  await sessions.compareAndSet('id', 'first', fastify('second'))
+  const current = await store.getEntry('id')
+
+  for (const each of [...stale, { ...loaded, cookie: { expires: new Date(0) } }]) {
+    await sessions.set('id', each)
+    await sessions.touch('id', { ...each, ...data(MINUTE) })
+  }
+  expect(await store.getEntry('id')).toEqual(current)
+  await sessions.set('id', { ...(await sessions.get('id')), user: 'Ada' })
+  expect(await sessions.get('id')).toMatchObject({ user: 'Ada' })
+})
+
+it('touches a session with its cookie as it was at the call', async () => {
+  await using scene = await open()
+  await scene.sessions.set('id', data(MINUTE))
+  const touching = data(10 * HOUR)
+  const touched = scene.sessions.touch('id', touching)
+  touching.cookie.originalMaxAge = MINUTE
+  await touched
+  expect(await scene.lifetime()).toBeGreaterThan(60)
+})
+
+it('keeps a session that is saved after a clear that was not awaited', async () => {
+  await using scene = await open()
+  const { sessions } = scene
+  await Promise.all([sessions.set('old', data()), sessions.clear(), sessions.set('new', data())])
+  expect(await sessions.ids()).toEqual(['new'])
+})
+
 describe.each([false, true])('a slow request that saves its session (resave: %s)', (resave) => {
   it.each([
     ['/rename', '/out', 'undefined'],
@@ -279,7 +319,7 @@ it('does not revive a destroyed session through an object that it has returned o
   expect(await store.get('id')).toBeNull()
   await store.set('rotated', loaded)
   await store.set('id', { user: 'Grace' })
-  expect([await store.get('rotated'), await store.get('id')]).toEqual([{ user: 'Ada' }, { user: 'Grace' }])
+  expect([await store.get('rotated'), await store.get('id')]).toMatchObject([{ user: 'Ada' }, { user: 'Grace' }])
 })
 
 it("does not revive a destroyed session through a copy, and does not mistake an application's shared cookie for one", async () => {
@@ -317,7 +357,7 @@ describe.each([
     const copies = [created, await store.get('id'), store.createSession({}, await store.get('id'))].map((it) =>
       copy(it),
     )
-    copies.push(store.createSession({}, copy(await store.get('id'))))
+    copies.push(store.createSession({}, copy(await store.get('id'))), copy((await store.all())[0]))
 
     for (const [visits, each] of copies.entries()) {
       await other.set('id', Object.assign(copy(each), { visits }))
@@ -330,6 +370,27 @@ describe.each([
 
     await store.set('rotated', copies[0])
     expect(await store.get('rotated')).toMatchObject({ user: 'Ada' })
+  })
+
+  it('does not revive a session without a cookie, whose mark is never stored', async () => {
+    await using scene = await open()
+    await scene.sessions.set('id', { user: 'Ada' })
+    const loaded = copy(await scene.sessions.get('id'))
+    await scene.sessions.set('id', { ...loaded, user: 'Grace' })
+    expect(await scene.store.get('id')).toBe('{"user":"Grace"}')
+
+    await scene.sessions.destroy('id')
+    await scene.sessions.set('id', loaded)
+    expect(await scene.sessions.get('id')).toBeNull()
+  })
+
+  it("is stored by another cluster's store of the same name", async () => {
+    await using from = await open()
+    await using to = await open()
+    await from.sessions.set('express', data(HOUR, { user: 'Ada' }))
+    await from.sessions.set('hono', { user: 'Grace' })
+    for (const id of await from.sessions.ids()) await to.sessions.set(id, copy(await from.sessions.get(id)))
+    expect(await to.sessions.length()).toBe(2)
   })
 })
 

@@ -30,6 +30,18 @@ describeEngines('the pub/sub for GraphQL subscriptions', (on) => {
     }
   })
 
+  it('publishes a payload as it was at the call', async () => {
+    await using scene = await twoNodes()
+    const pubsub = new TsunagiPubSub(scene.a, on)
+    const received = deferred<unknown>()
+    await pubsub.subscribe('priced', received.resolve)
+    const payload = { price: 100 }
+    const published = pubsub.publish('priced', payload)
+    payload.price = 80
+    await published
+    expect(await received.promise).toEqual({ price: 100 })
+  })
+
   it('accepts any trigger', async () => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]

@@ -24,6 +24,23 @@ describe('the Keyv adapter', () => {
     expect(await cache.get('k')).toBeUndefined()
   })
 
+  it.each([true, false])('keeps a value that is set after a clear (consistent: %s)', async (consistent) => {
+    await using scene = await twoNodes()
+    const cache = new KeyvTsunagi(scene.b, { consistent })
+    await Promise.all([cache.set('a', 1), cache.clear(), cache.set('b', 2), cache.clear(), cache.set('c', 3)])
+    expect(await cache.getMany(['a', 'b', 'c'])).toEqual([undefined, undefined, 3])
+  })
+
+  it('stores a value as it was at the call', async () => {
+    await using scene = await twoNodes()
+    const cache = new KeyvTsunagi(scene.b)
+    const value = { price: 100 }
+    const saved = Promise.all([cache.set('a', value), cache.setMany([{ key: 'b', value }])])
+    value.price = 80
+    await saved
+    expect(await cache.getMany(['a', 'b'])).toEqual([{ price: 100 }, { price: 100 }])
+  })
+
   it('lets a one-time token be read and deleted together, through Keyv', async () => {
     await using scene = await twoNodes()
     const keyv = new Keyv({ store: new KeyvTsunagi(scene.b) })

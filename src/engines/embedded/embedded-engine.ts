@@ -334,6 +334,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     await this.ready()
   }
 
+  get id(): string | undefined {
+    return this.#replica.storeId
+  }
+
   status(): EngineStatus {
     const { loader, table, nodes } = this.#replica
     const role = this.opening === undefined ? this.#replica.status.role : 'joining'

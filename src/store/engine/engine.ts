@@ -392,6 +392,8 @@ interface ServerMembers {
 
 /** Holds a store's values on this node and synchronizes them with other nodes. */
 export interface StoreEngine extends Partial<EmbeddedMembers>, Partial<ServerMembers> {
+  /** Tells this store from others of the same name. All its nodes have the same ID, until a recovery or a wipe. */
+  readonly id?: string | undefined
   /** Resolves when the values are up to date and can be written. Rejects with `ERR_TIMEOUT`, `ERR_CLOSED`. */
   ready(options?: ReadyOptions): Promise<void>
   /**
