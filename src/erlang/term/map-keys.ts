@@ -1,7 +1,7 @@
 // The encoder's rules for map keys. A BEAM node closes the connection when it receives a map with two equal keys.
-import { hasCode } from '../../base/errors.ts'
+import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { type Atom, AtomClass, atom, atomName } from './atom.ts'
+import { type Atom, AtomClass, atom, atomName, fitsAtom } from './atom.ts'
 import { beamKey } from './equal.ts'
 import { EncodeError, tooDeep } from './errors.ts'
 import { Pid } from './identifiers.ts'
@@ -24,6 +24,10 @@ export function keyAtom(key: string, depth: number, index: number): Atom {
   // The length separates most keys of different objects at the same depth.
   const slot = (depth * 331 + index * 32 + key.length) & (RECENT_KEYS - 1)
   if (recentKeys[slot] !== key) {
+    if (!fitsAtom(key)) {
+      const rule = "an object's key is an atom, which has at most 255 characters of well-formed Unicode"
+      throw new TsunagiError('ERR_ENCODE', `${rule}. Use a Map for other keys`)
+    }
     recentKeyAtoms[slot] = atom(key)
     recentKeys[slot] = key
   }

@@ -18,6 +18,28 @@ import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
 
+const NO_ATOMS = [] as const
+
+/** A value that has been encoded for storage. An engine stores its bytes as they are. */
+export class EncodedValue extends EncodedTerm {
+  /** Includes the version byte. */
+  readonly stored: Buffer<ArrayBuffer>
+  readonly #terms: TermOptions
+
+  /** @throws like {@link encodeValue} */
+  constructor(value: Term, terms: TermOptions) {
+    const stored = encodeValue(value, terms, false)
+    super(stored.subarray(1), NO_ATOMS, NO_ATOMS)
+    this.stored = stored
+    this.#terms = terms
+  }
+
+  /** Returns a new copy of the value, as a reader of the store would get it. @throws DecodeError */
+  copy(): Term {
+    return decode(this.stored, this.#terms)
+  }
+}
+
 /** Reused by the next call. Undefined during a call, because a getter of the value may encode another value. */
 let spareWriter: Writer | undefined
 
@@ -35,6 +57,8 @@ export function encodeValue(
   isOwned = true,
   limits = STORED_VALUE_LIMITS,
 ): Buffer<ArrayBuffer> {
+  if (given instanceof EncodedValue && !isOwned) return given.stored
+
   // An import passes stored bytes, which must not be converted again.
   const value = given instanceof EncodedTerm ? given : toOutgoingTerm(given, terms)
   const writer = spareWriter ?? new Writer(INITIAL_BUFFER_BYTES)

@@ -1,48 +1,52 @@
-import { EncodedTerm } from '../../erlang/term/encoder.ts'
-import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
+import type { Term, TermOptions } from '../../erlang/term/index.ts'
 import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from '../../erlang/term/value-template.ts'
-import { encodeValue } from './stored-entry.ts'
+import { EncodedValue } from './stored-entry.ts'
 
-const NO_ATOMS = [] as const
+/** A larger value is kept in decoded form only once it is read, so that pending writes do not fill the heap. */
+const MAX_EAGER_BYTES = 1024
 
-/**
- * A value that is written later, as it was when the program handed it over. An engine stores its bytes as they are, so
- * later edits of the original change nothing.
- */
-export class ValueSnapshot extends EncodedTerm {
-  readonly #encoded: Uint8Array
-  readonly #terms: TermOptions
-  readonly #template: Template | typeof NO_TEMPLATE
+/** A value that is read and written later, as it was when the program handed it over. */
+export class ValueSnapshot extends EncodedValue {
+  #template: Template | typeof NO_TEMPLATE = NO_TEMPLATE
 
   /** @throws EncodeError; DecodeError if readers could not decode the value */
   constructor(value: Term, terms: TermOptions) {
-    const encoded = encodeValue(value, terms, false)
-    super(encoded.subarray(1), NO_ATOMS, NO_ATOMS)
-    this.#encoded = encoded
-    this.#terms = terms
-    this.#template = toTemplate(decode(encoded, terms))
+    super(value, terms)
+    const decoded = super.copy()
+    if (this.stored.length <= MAX_EAGER_BYTES) this.#template = toTemplate(decoded)
   }
 
-  /** Returns a new copy of the value, as a reader of the store would get it. */
-  copy(): Term {
-    return this.#template === NO_TEMPLATE ? decode(this.#encoded, this.#terms) : fromTemplate(this.#template)
+  override copy(): Term {
+    if (this.#template !== NO_TEMPLATE) return fromTemplate(this.#template)
+    const decoded = super.copy()
+    this.#template = toTemplate(decoded)
+    return decoded
   }
 }
 
 /** Returns what to write in place of a value that its owner may still edit. @throws EncodeError, DecodeError */
 export function takeSnapshot(value: Term, terms: TermOptions): Term {
-  if (value instanceof ValueSnapshot) return value
-  // Servers store integers in a form that they can increment, so an engine must be able to recognize them.
-  if (Number.isSafeInteger(value) && !Object.is(value, -0)) return value
-  return new ValueSnapshot(value, terms) as unknown as Term
+  return value instanceof EncodedValue || isCounter(value)
+    ? value
+    : (new ValueSnapshot(value, terms) as unknown as Term)
+}
+
+/** Like {@link takeSnapshot}, for a value that is only written. Its contents stay outside the heap. @throws EncodeError */
+export function encodeForWrite(value: Term, terms: TermOptions): Term {
+  return isCounter(value) ? value : (new EncodedValue(value, terms) as unknown as Term)
+}
+
+/** Servers store integers in a form that they can increment, so an engine must be able to recognize them. */
+function isCounter(value: Term): boolean {
+  return Number.isSafeInteger(value) && !Object.is(value, -0)
 }
 
 /** Returns a reader's own copy of a snapshot's value. Anything else is returned as it is. */
 export function readSnapshot(snapshot: Term): Term {
-  return snapshot instanceof ValueSnapshot ? snapshot.copy() : snapshot
+  return snapshot instanceof EncodedValue ? snapshot.copy() : snapshot
 }
 
-/** The encoded size of what {@link takeSnapshot} has returned, or an upper bound for an integer. */
+/** The encoded size of a snapshot or an encoded value, or an upper bound for an integer. */
 export function snapshotSize(snapshot: Term): number {
-  return snapshot instanceof ValueSnapshot ? snapshot.bytes.length + 1 : 11
+  return snapshot instanceof EncodedValue ? snapshot.stored.length : 11
 }

@@ -7,12 +7,12 @@ export function writeTooLarge(limit = MAX_WRITE_BYTES): TsunagiError {
 
 /** Encodes the writes of a batch, and stops as soon as they are too large together. @throws TsunagiError `ERR_LIMIT` */
 export function encodeWrites<Write, Encoded>(
-  writes: readonly Write[],
+  writes: Iterable<Write>,
   encode: (write: Write) => Encoded,
   sizeOf: (encoded: Encoded) => number,
 ): Encoded[] {
   let bytes = 0
-  return writes.map((write) => {
+  return Array.from(writes, (write) => {
     const encoded = encode(write)
     bytes += sizeOf(encoded)
     if (bytes > MAX_WRITE_BYTES) throw writeTooLarge()

@@ -3,11 +3,9 @@ import { duration } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
-import type { Term } from '../../erlang/term/index.ts'
 import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Applied, Command, Delete, Put, SubmitOptions } from '../engine/engine.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import { takeSnapshot } from '../engine/value-snapshot.ts'
 import type { Version } from '../engine/version.ts'
 import { submitKeepingExpiry } from './conditional-writes.ts'
 import type { KeyOrder, Operation } from './key-order.ts'
@@ -17,7 +15,7 @@ import type { UpdateFunctions } from './update-functions.ts'
 
 /**
  * Submits the writes other than updates. It holds back those that an earlier operation on their keys must precede, and all
- * of them until the store has its data.
+ * of them until the store has its data. Their values must already be encoded, because the caller may edit the originals.
  */
 export class HeldWrites {
   readonly #core: StoreCore
@@ -32,21 +30,17 @@ export class HeldWrites {
     this.#functions = functions
   }
 
-  /** Like `StoreCore.submit`. @throws EncodeError; TsunagiError `ERR_UNSUPPORTED` inside an update of one of the keys */
+  /** Like `StoreCore.submit`. @throws TsunagiError `ERR_UNSUPPORTED` inside an update of one of the keys */
   submit(command: Command, options: SubmitOptions): Promise<Applied> {
     if (this.#order.isIdle && !this.#core.gate.holdsWrites) return this.#core.submit(command, options)
     const writes = command.kind === 'batch' ? command.writes : [command]
     if (!this.#mustWait(writes)) return this.#core.submit(command, options)
-
-    const copies = this.#copy(writes)
-    const copy: Command = command.kind === 'batch' ? { ...command, writes: copies } : (copies[0] as Put | Delete)
-    return this.#hold(keysOf(writes), 'write', options, (rest) => this.#core.engine.submit(copy, rest))
+    return this.#hold(keysOf(writes), 'write', options, (rest) => this.#core.engine.submit(command, rest))
   }
 
   /** Like {@link submitKeepingExpiry}. Throws the same errors as {@link HeldWrites.submit}. */
   submitKeepingExpiry(writes: readonly (Put | Delete)[], options: SubmitOptions): Promise<Version> {
-    const copies = this.#copy(writes)
-    const submit = (rest: SubmitOptions): Promise<Version> => submitKeepingExpiry(this.#core, copies, rest)
+    const submit = (rest: SubmitOptions): Promise<Version> => submitKeepingExpiry(this.#core, writes, rest)
     if (this.#mustWait(writes)) return this.#hold(keysOf(writes), 'exclusive', options, submit)
 
     // The caller gets this very promise, so that it resolves in order with the writes to other keys.
@@ -83,12 +77,6 @@ export class HeldWrites {
     const busy = writes.filter(({ key }) => this.#order.isBusy(key))
     for (const { key } of busy) this.#functions.rejectOwnKey(key)
     return busy.length > 0 || this.#core.gate.holdsWrites
-  }
-
-  /** The caller may edit its values before they are written. */
-  #copy(writes: readonly (Put | Delete)[]): (Put | Delete)[] {
-    const copy = (value: Term): Term => takeSnapshot(value, this.#core.options.terms)
-    return writes.map((write) => (write.kind === 'put' ? { ...write, value: copy(write.value) } : write))
   }
 
   #hold<T>(keys: string[], kind: Operation['kind'], options: SubmitOptions, submit: Submit<T>): Promise<T> {

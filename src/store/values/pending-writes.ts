@@ -24,7 +24,7 @@ export function maxPendingWrites(): number {
 
 /**
  * Bounds the number of a store's writes that wait, as they do in a burst or during an outage. Below the limit, a write
- * waits for its turn, which slows down a sender that awaits its writes. The engine bounds their size, with `PendingBytes`.
+ * waits for its turn, which slows down a sender that awaits its writes. `PendingBytes` bounds their size.
  * A store's computations and the calls to a service end in writes, so they share the limit.
  */
 export class PendingWrites {

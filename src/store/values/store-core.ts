@@ -18,6 +18,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../engine/engine.ts'
+import { PendingBytes } from '../engine/pending-bytes.ts'
 import type { StoreError } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
@@ -154,6 +155,8 @@ export class StoreCore {
     evicted: 0,
   }
   readonly pendingWrites = new PendingWrites()
+  /** Counts a put from its call. The engine counts only the writes that have reached it, but those of all kinds. */
+  readonly pendingBytes = new PendingBytes()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
   /** Called when this node's copy turns out to be split, for the reads that are still in progress. */

@@ -293,7 +293,8 @@ export class Updates {
     // The earlier results were superseded before being written, so their version must differ from the key's.
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
     for (const [i, { update, value: snapshot }] of results.entries()) {
-      const value = readSnapshot(snapshot)
+      // A put has no use for a copy of its value, and a whole batch of them could fill the heap.
+      const value = update.isFromApplication || update.by !== undefined ? readSnapshot(snapshot) : undefined
       update.written = { value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt }
       update.resolve(update.written)
     }

@@ -1,6 +1,8 @@
 // An engine often resolves several writes at once, and their callers must resume in that order. So every kind of write
 // resolves exactly two microtasks after the engine's promise. One more `await` on any path would let later writes
 // overtake it, which `write-order.test.ts` detects.
+//
+// A suspended function keeps its arguments on the heap, so the methods that take values are not `async`.
 
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
 import {
@@ -18,8 +20,9 @@ import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
-import { takeSnapshot } from '../engine/value-snapshot.ts'
+import { encodeForWrite, snapshotSize } from '../engine/value-snapshot.ts'
 import type { Version } from '../engine/version.ts'
+import { encodeWrites } from '../engine/write-size.ts'
 import { countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
 import { rejectExpiredVersion } from './conditional-writes.ts'
@@ -61,6 +64,8 @@ import {
 
 const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
 const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
+
+type ListedEntry = NonNullable<Changes<Sendable>['put']> extends Iterable<infer Entry> ? Entry : never
 
 export class ValuesImpl implements Values {
   readonly #core: StoreCore
@@ -161,53 +166,66 @@ export class ValuesImpl implements Values {
     return Promise.all(Array.from(checkList(keys, 'keys'), (key) => this.get(key, compute as Compute<T>, options)))
   }
 
-  async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
-    rejectUnknownOptions(options, PUT_OPTIONS)
-    const { expected, ephemeral } = options
-    rejectUndefinedCondition(options, 'expected', UNCONDITIONAL, "Write `entry?.version ?? 'absent'`")
-    if (expected !== undefined && expected !== 'absent') checkVersion(expected)
+  put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
+    try {
+      rejectUnknownOptions(options, PUT_OPTIONS)
+      const { expected, ephemeral } = options
+      rejectUndefinedCondition(options, 'expected', UNCONDITIONAL, "Write `entry?.version ?? 'absent'`")
+      if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
-    const submitOptions = this.#submitOptions(options)
-    const lifetime = boolean(ephemeral ?? false, 'ephemeral')
-      ? resolveEphemeral(options)
-      : resolveLifetime(this.#core, options)
-    const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
-    rejectExpiredVersion(this.#core, write)
-    if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
-
-    if (expected !== undefined) return await this.#submitKeepingExpiry([{ ...write, keep: 'expiry' }], submitOptions)
-    const snapshot = takeSnapshot(write.value, this.#core.options.terms)
-    return (await this.#modify(key, () => snapshot, options)).version
+      const submitOptions = this.#submitOptions(options)
+      const lifetime = boolean(ephemeral ?? false, 'ephemeral')
+        ? resolveEphemeral(options)
+        : resolveLifetime(this.#core, options)
+      const write: Put = { kind: 'put', key: this.#engineKey(key), value: this.#encode(value), ...lifetime, expected }
+      rejectExpiredVersion(this.#core, write)
+      return this.#whilePending(sizeOf(write), () => {
+        if (options.ttl !== 'keep') return this.#submit(write, submitOptions)
+        if (expected === undefined) return this.#modify(key, () => write.value, options)
+        return this.#submitKeepingExpiry([{ ...write, keep: 'expiry' }], submitOptions)
+      })
+    } catch (error) {
+      return Promise.reject(error)
+    }
   }
 
   putMany(entries: NonNullable<Changes<Sendable>['put']>, options?: UpdateOptions): Promise<Version | undefined> {
-    return this.write({ put: entries }, options)
+    return entries ? this.write({ put: entries }, options) : Promise.reject(notAList(entries, 'entries'))
   }
 
-  async write(changes: Changes<Sendable>, options: UpdateOptions = {}): Promise<Version | undefined> {
-    rejectUnknownOptions(changes, ['put', 'delete'])
-    rejectUnknownOptions(options, UPDATE_OPTIONS)
-    resolveLifetime(this.#core, options)
+  write(changes: Changes<Sendable>, options: UpdateOptions = {}): Promise<Version | undefined> {
+    try {
+      rejectUnknownOptions(changes, ['put', 'delete'])
+      rejectUnknownOptions(options, UPDATE_OPTIONS)
+      resolveLifetime(this.#core, options)
 
-    const puts = Array.from(checkList(changes.put ?? [], 'entries'), (entry): Put => {
-      if (!Array.isArray(entry as unknown)) throw new OptionError('entries', entry, 'a [key, value] pair')
-      const [key, value, own] = entry
-      if (own === undefined) return this.#put(key, value, options)
-      rejectUnknownOptions(
-        instance(own, 'entries', '{ ttl, stale } after a value', () => true),
-        ['ttl', 'stale'],
+      const toPut = (entry: ListedEntry): Put => {
+        if (!Array.isArray(entry as unknown)) throw new OptionError('entries', entry, 'a [key, value] pair')
+        const [key, value, own] = entry
+        if (own === undefined) return this.#put(key, value, options)
+        rejectUnknownOptions(
+          instance(own, 'entries', '{ ttl, stale } after a value', () => true),
+          ['ttl', 'stale'],
+        )
+        const stale = own.ttl === 'keep' ? own.stale : (own.stale ?? options.stale)
+        return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
+      }
+      const puts = encodeWrites(checkList(changes.put ?? [], 'entries'), toPut, sizeOf)
+      const deletions = this.#deletions(changes.delete ?? [])
+      rejectOverlap(puts, deletions)
+      const writes = [...puts, ...deletions]
+      if (writes.length === 0) return Promise.resolve(undefined)
+
+      const submitOptions = this.#submitOptions(options)
+      const bytes = puts.reduce((sum, put) => sum + sizeOf(put), 0)
+      return this.#whilePending(bytes, () =>
+        puts.some(({ keep }) => keep !== undefined)
+          ? this.#submitKeepingExpiry(writes, submitOptions)
+          : this.#submit({ kind: 'batch', writes }, submitOptions),
       )
-      const stale = own.ttl === 'keep' ? own.stale : (own.stale ?? options.stale)
-      return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
-    })
-    const deletions = this.#deletions(changes.delete ?? [])
-    rejectOverlap(puts, deletions)
-    const writes = [...puts, ...deletions]
-    if (writes.length === 0) return undefined
-
-    const submitOptions = this.#submitOptions(options)
-    if (puts.some(({ keep }) => keep !== undefined)) return await this.#submitKeepingExpiry(writes, submitOptions)
-    return (await this.#submit({ kind: 'batch', writes }, submitOptions)).version
+    } catch (error) {
+      return Promise.reject(error)
+    }
   }
 
   async expire(key: Key, ttl: number, options: ExpireOptions = {}): Promise<boolean> {
@@ -335,6 +353,15 @@ export class ValuesImpl implements Values {
     return new ValuesImpl(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
   }
 
+  #encode(value: Sendable): Term {
+    return encodeForWrite(value as Term, this.#core.options.terms)
+  }
+
+  /** Counts a write's values until it settles, and resolves to its version. @throws TsunagiError `ERR_LIMIT` */
+  #whilePending(bytes: number, submit: () => Promise<Version | { readonly version: Version }>): Promise<Version> {
+    return this.#core.pendingBytes.track(bytes, submit).then(versionOf)
+  }
+
   #submit(command: Command, options: SubmitOptions): Promise<Applied> {
     const { clears } = this.#updates
     if (clears.isRunning)
@@ -424,7 +451,7 @@ export class ValuesImpl implements Values {
     const write: Put = {
       kind: 'put',
       key: this.#engineKey(key),
-      value: value as Term,
+      value: this.#encode(value),
       ...resolveLifetime(this.#core, lifetime),
     }
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
@@ -434,7 +461,19 @@ export class ValuesImpl implements Values {
 /** `Array.from` would split a string, and take a plain object or an async iterator for an empty list. */
 function checkList<T>(given: Iterable<T>, option: string): Iterable<T> {
   if (typeof given === 'object' && given !== null && Symbol.iterator in given) return given
-  throw new OptionError(option, given, `a list of ${option}`)
+  throw notAList(given, option)
+}
+
+function notAList(given: unknown, option: string): OptionError {
+  return new OptionError(option, given, `a list of ${option}`)
+}
+
+function sizeOf({ value }: Put): number {
+  return snapshotSize(value)
+}
+
+function versionOf(written: Version | { readonly version: Version }): Version {
+  return 'version' in written ? written.version : written
 }
 
 function rejectOverlap(puts: readonly Put[], deletions: readonly Delete[]): void {

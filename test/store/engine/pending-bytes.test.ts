@@ -31,7 +31,7 @@ it('only pending writes count toward the limit, whether the others have succeede
         isSubmitted = true
         return write.promise
       }
-      const outcome = limiter.track(bytes, submit).catch((error) => error.code)
+      const outcome = (async () => limiter.track(bytes, submit))().catch((error) => error.code)
       expect(isSubmitted).toBe(fits)
       const settle = (): Promise<unknown> => {
         if (random.chance(0.5)) write.resolve()

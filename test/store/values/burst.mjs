@@ -8,11 +8,16 @@ store.service('last', () => ({ handleCall: (n, { state }) => void state.set('n',
 await node.service('last').call(0)
 
 const patient = { timeout: 100_000 }
+const TEXT_BYTES = 100_000
+const putText = (i, options) => store.put(`key${i % 9}`, Buffer.alloc(TEXT_BYTES, 'x').toString(), options)
 const call = {
+  text: (i) => putText(i, patient),
+  'text with a kept expiry': (i) => putText(i, { ...patient, ttl: 'keep' }),
   compute: (i) => store.get(`key${i}`, () => i, patient),
   service: (i) => node.service('last').call(i, patient),
 }[process.argv[2]]
-const results = await Promise.allSettled(Array.from({ length: 40_000 }, (_, i) => call(i)))
+const length = process.argv[2].startsWith('text') ? 4000 : 40_000
+const results = await Promise.allSettled(Array.from({ length }, (_, i) => call(i)))
 await call(-1)
 process.stdout.write(`${[...new Set(results.map(({ status, reason }) => reason?.code ?? status))]}\n`)
 await cluster.close()

@@ -9,7 +9,7 @@ import { expect, it } from 'vitest'
 
 const BURST = fileURLToPath(new URL('./burst.mjs', import.meta.url))
 
-it.each(['compute', 'service'])(
+it.each(['compute', 'service', 'text', 'text with a kept expiry'])(
   'a burst of %s calls is cut off before it fills the heap',
   { timeout: 120_000 },
   async (kind) => {
