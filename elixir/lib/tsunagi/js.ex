@@ -53,7 +53,7 @@ defmodule Tsunagi.JS do
   If the `:telemetry` application is running, each call emits `[:tsunagi, :js, :call, :start]` and
   `[:tsunagi, :js, :call, :stop]`, with `pool` and `function` metadata. The stop event has a `duration` measurement in
   native time units, and adds `result` to the metadata: either `:ok` or the error's `reason`. It is `:exited` if the caller
-  exits because the pool is down.
+  exits because the pool is down, and `:raised` if a stream argument raises.
   """
 
   alias Tsunagi.JS.{Error, Guard, Handlers, Inputs, Pool, Reader, Telemetry}

@@ -66,6 +66,16 @@ defmodule Tsunagi.TelemetryTest do
         assert {:noproc, _} = catch_exit(JS.call("math", [], name: :missing))
         assert_received {[:call, :start], _, %{pool: :missing}}
         assert_received {[:call, :stop], %{duration: _}, %{pool: :missing, result: :exited}}
+
+        assert {:noproc, _} = catch_exit(Enum.to_list(JS.stream!("math", [], name: :missing)))
+        assert_received {[:call, :stop], _, %{pool: :missing, result: :exited}}
+      end
+
+      test "does not report success if a stream argument raises" do
+        start_supervised!({JS, name: __MODULE__.Pool, path: "test/modules", pool_size: 1})
+        items = Stream.map(1..3, fn _ -> raise "no more" end)
+        assert_raise RuntimeError, fn -> JS.call({"streams.mjs", :sum}, [items], name: __MODULE__.Pool) end
+        assert_received {[:call, :stop], _, %{result: :raised}}
       end
 
       test "ends the span of a call or a stream whose pool crashes" do

@@ -24,8 +24,9 @@ defmodule Tsunagi.JS.Reader do
   end
 
   defp open(name, function, frame, inputs, timeout) do
-    pool = GenServer.whereis(name) || exit({:noproc, {Tsunagi.JS, :stream!, [function]}})
     span = Telemetry.start(name, function)
+    missing = {:noproc, {Tsunagi.JS, :stream!, [function]}}
+    pool = Telemetry.stop_on_exit(span, fn -> GenServer.whereis(name) || exit(missing) end)
     reader = :erlang.monitor(:process, pool, alias: :demonitor)
     state = %__MODULE__{pool: pool, alias: reader, timeout: timeout, span: span, inputs: inputs}
 
@@ -93,9 +94,13 @@ defmodule Tsunagi.JS.Reader do
     if state.call, do: Pool.close(state.pool, state.call)
     Process.demonitor(reader, [:flush])
     drop(reader)
-    Telemetry.stop(state.span, with({:error, error} <- state.outcome, do: error.reason, else: (_ -> :ok)))
+    Telemetry.stop(state.span, result(state.outcome))
     Inputs.close(state.inputs)
   end
+
+  defp result({:error, error}), do: error.reason
+  defp result({:raise, _kind, _reason, _stack}), do: :raised
+  defp result(_outcome), do: :ok
 
   # Flushes messages that arrived before the alias was deactivated.
   defp drop(reader) do
