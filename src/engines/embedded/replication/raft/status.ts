@@ -135,6 +135,8 @@ export class ReplicaStatus {
       const rule = 'a store without data starts when all its members are connected'
       return absent.length > 0 ? `waiting for ${absent.join(', ')}: ${rule}` : this.foundingProblem
     }
+    // A cache in memory has no directories to wait for.
+    if (this.foundingProblem !== undefined) return this.foundingProblem
     if (voters.configuration !== undefined && this.lacksQuorum) {
       return `there is no quorum without ${voters.missing.join(', ')}. ${RECOVER_ADVICE}`
     }

@@ -71,6 +71,14 @@ describe('a node', () => {
     expect(a.replica.lineage.isCandidate).toBe(isCandidate)
   })
 
+  it('says why a cache in memory is not founded again, rather than asking for directories', () => {
+    const a = start(undefined, MEMORY_CACHE)
+    a.receive('b', hello('b'))
+    a.wait(6000)
+    a.replica.status.foundingProblem = 'a listed host does not answer'
+    expect(a.replica.status.missing).toBe('a listed host does not answer')
+  })
+
   it.each<[string, Record<string, string>, boolean, boolean?]>([
     ['stops if it and its peer each have writes that the other lacks', { b: '2c:1' }, true],
     ['does not stop while it is looking for its peers', { b: '2c:1' }, false, true],
