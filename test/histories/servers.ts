@@ -187,10 +187,9 @@ export function startRedisCluster(program: 'redis-server' | 'valkey-server'): St
           await pause()
           await cluster.closeSlot(store, successor)
           await sleep(CLOSED_SLOT_MS)
+          await cluster.rejoin(migration.source, successor)
           await cluster.repair(store, successor, migration.target)
-          await cluster.recover()
-          // The crashed primary follows whichever shard claims its last slot, which can be the migration's target.
-          await cluster.follow(migration.source, successor)
+          await cluster.settle()
         },
       },
     }

@@ -118,12 +118,6 @@ export class RedisCluster implements AsyncDisposable {
     await this.settle()
   }
 
-  /** Makes a server that has no slots the replica of a primary. */
-  async follow(replica: RedisServer, primary: RedisServer): Promise<void> {
-    await expectOk(replica, 'cluster', 'replicate', this.#id(primary))
-    await this.settle()
-  }
-
   /** Resolves when a primary's replica has all writes so far. */
   async replicate(primary: RedisServer): Promise<void> {
     const offset = async (server: RedisServer) =>
@@ -159,6 +153,16 @@ export class RedisCluster implements AsyncDisposable {
     const script = /^#!\/bin\/sh -e\n[^`]*/m.exec(read('docs/operate/redis-cluster.md'))?.[0] as string
     const addresses = [owner, importer].flatMap(({ address, port }) => [address, `${port}`])
     await owner.run('sh', '-ec', script, 'sh', await this.#slotOf(store), ...addresses)
+  }
+
+  /** Restarts a replaced primary. Unlike {@link RedisCluster.recover}, it works while servers disagree about an open slot. */
+  async rejoin(server: RedisServer, successor: RedisServer): Promise<void> {
+    await server.resume()
+    this.#down.delete(server)
+    // Redis can leave it a primary without slots.
+    await server.waitFor(/^OK/, 'cluster', 'replicate', this.#id(successor))
+    const isReplica = new RegExp(`^${this.#id(server)} \\S+ (myself,)?slave`, 'm')
+    for (const other of this.servers) await other.waitFor(isReplica, 'cluster', 'nodes')
   }
 
   async recover(): Promise<void> {

@@ -110,10 +110,38 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
         const calls = [late.lock('job', BRIEFLY), store.increment('invoices', 1, PATIENTLY), late.ready(PATIENTLY)]
         expect(await Promise.allSettled(calls)).toMatchObject([FAILED, EXPLAINED, EXPLAINED])
 
+        await servers.rejoin(source, replica)
         await servers.repair('a', replica, target)
         await expectInvoices(late, 100)
         await vi.waitFor(() => store.put('k', 1), EVENTUALLY)
         expect(hasRewound(nodes)).toBe(false)
+      })
+
+      // A Valkey importer that returns after the repair takes the slot, and with it its shard, back with its old data.
+      it.for(['rejoined', 'been forgotten'])('is repaired only once a dead importer has %s', async (how) => {
+        await using servers = await RedisCluster.start({ program, settings })
+        await using nodes = await readyStores([redis(servers.url)], { name: 'b', ...TIMES })
+        const [store] = nodes.stores
+        await store.increment('invoices', 100)
+
+        const { source, target, moveKey } = await servers.beginMigration('b')
+        await moveKey(/:entries/)
+        const successor = await servers.replicaOf(target)
+        const id = await target.command('cluster', 'myid')
+        await servers.replicate(target)
+        await servers.fail(target)
+        await successor.waitFor(/^master/, 'role')
+        await successor.waitFor(/cluster_state:ok/, 'cluster', 'info')
+        await source.waitFor(new RegExp(`${servers.addressOf(successor)}\\S* master`), 'cluster', 'nodes')
+        await expect(servers.repair('b', source, successor)).rejects.toMatchObject({
+          stdout: expect.stringContaining(id),
+        })
+
+        if (how === 'rejoined') await servers.rejoin(target, successor)
+        else for (const it of servers.servers) if (it !== target) await it.command('cluster', 'forget', id)
+        await servers.repair('b', source, successor)
+        await expectInvoices(store, 100)
+        expect([await store.increment('invoices'), hasRewound(nodes)]).toEqual([101, false])
       })
     })
   })
