@@ -368,7 +368,7 @@ function describeOutage(error: unknown, reason: string, failure: Failure): strin
   const lacksPassword = error instanceof PasswordError || reason.startsWith('the password function')
   if (lacksPassword || reason.includes(REFUSED_LOGIN_ADVICE)) return 'needs a valid password'
   // A Redis primary that has too few replicas still serves reads.
-  return /read.?only|^NOREPLICAS/i.test(reason) ? 'is read-only' : 'is unreachable'
+  return /read.?only|^NOREPLICAS|^it is a replica/i.test(reason) ? 'is read-only' : 'is unreachable'
 }
 
 /** Whether an error means that the server rejected a request. */

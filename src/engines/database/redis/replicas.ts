@@ -2,8 +2,9 @@
 // reply is used until every live replica has confirmed a write that followed its request. That shows two things: the
 // replicas have whatever the request wrote or read, and none of them had been promoted when the request ran.
 
+import { hasCode } from '../../../base/errors.ts'
 import { coalesce } from '../coalesce.ts'
-import { type ConnectContext, UnconfirmedError } from '../driver.ts'
+import { type ConnectContext, refusal, UnconfirmedError } from '../driver.ts'
 import { type Client, isErrorReply } from './client.ts'
 
 /** `WAIT` blocks its connection, so it may take only this fraction of the shortest heartbeat interval. */
@@ -13,6 +14,8 @@ const MAX_WAIT_MS = 1000
 const MAX_LAG_SECONDS = 1
 /** The replies of a host or an ACL that does not offer `WAIT`. */
 const REJECTED = /^(NOPERM|ERR unknown command|ERR .*(not (allowed|available|supported)|unsupported|disabled))/i
+/** How Redis 7.0 and later versions report that an ACL denies a command in a script. */
+const DENIED_IN_SCRIPT = /^ERR (The user executing the script can't run|ACL failure in script)/
 
 /** What the Sentinels or the cluster's majority say about a primary's replicas. They may not know all of them. */
 export interface ReplicaVerdict {
@@ -56,13 +59,20 @@ export class RedisReplicas {
     this.#wait = coalesce(() => this.#touchAndWait(touch))
   }
 
-  /** Takes the reply to a request that has just been sent, and delays it until it is confirmed. @throws UnconfirmedError */
-  confirm<T>(reply: Promise<T>): Promise<T> {
+  /**
+   * Takes the reply to a request that has just been sent, and delays it until it is confirmed.
+   *
+   * @throws UnconfirmedError; StoreError `ERR_STORE_REFUSED`, but never for a commit, which has been applied by then
+   */
+  confirm<T>(reply: Promise<T>, isCommit: boolean): Promise<T> {
     if (this.#required === 0 || this.#isWaitRejected) return reply
     const confirmed = this.#wait()
     // The request's own error says more, such as that it was certainly not applied.
     confirmed.catch(() => {})
-    return reply.then((value) => confirmed.then(() => value))
+    const fail = (error: Error): never => {
+      throw isCommit && hasCode(error, 'ERR_STORE_REFUSED') ? new Error(error.message) : error
+    }
+    return reply.then((value) => confirmed.then(() => value, fail))
   }
 
   /** Starts to wait for the replicas that have joined. @param info the reply to `INFO replication`, if it lists any */
@@ -88,12 +98,14 @@ export class RedisReplicas {
 
     // An error reply must not pass for the request's own, which could claim that the request was not applied.
     const [, count] = await Promise.all([touch(), wait()]).catch((error: unknown) => {
-      throw isErrorReply(error) ? new Error(error.message) : error
+      if (!isErrorReply(error)) throw error
+      if (!DENIED_IN_SCRIPT.test(error.message)) throw new Error(error.message)
+      throw refusal(`the user needs SET and DEL to wait for replicas, even if it only reads: ${error.message}`)
     })
     if (count >= required) return
     throw new UnconfirmedError(
-      `${count} of its ${required} replicas confirmed a request within ${timeoutMs} ms, so a replica is down or ` +
-        'lagging, or the primary is cut off',
+      `${count} of its ${required} replicas confirmed a request within ${timeoutMs} ms, so a replica is down, ` +
+        'lagging or loading its data, or the primary is cut off',
     )
   }
 }

@@ -12,6 +12,8 @@ export interface SentinelView extends ReplicaVerdict {
 /** Reads the replies to `SENTINEL REPLICAS` and `SENTINEL MASTER`. */
 export function readView(entries: readonly (readonly string[])[], primary: readonly string[]): SentinelView {
   const replicas = entries.filter((entry) => serverOf(entry) !== serverOf(primary))
+  // A restarted replica counts while it loads its data. Sentinel accepts `-LOADING` as a sign of life, and the replica
+  // reports a link that has been down for -1 seconds, so `sentinelSelectSlave` picks it however stale it is.
   const up = replicas.filter((entry) => !fieldOf(entry, 'flags').includes('s_down'))
   // A failover lists the old primary as a replica at once, and as alive for another `down-after-milliseconds`. It has no
   // `master-port` until it really replicates.

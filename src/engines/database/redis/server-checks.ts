@@ -25,7 +25,8 @@ export async function checkServer(client: Client, context: ConnectContext): Prom
   }
   if (info('sentinel_masters') !== '') throw refusal('it is a Sentinel: list it in `client.sentinels` of redis()')
   // During a failover, the address may briefly lead to a replica.
-  if (info('role') === 'slave') throw new Error('it is a replica')
+  if (info('role') === 'slave')
+    throw new Error("it is a replica, so use the primary's address unless a failover is under way")
   // While it loads its append-only file, the server reports that it has none.
   if (info('loading') === '1') throw new Error('it is loading its data')
 

@@ -6,7 +6,7 @@ import { aborted } from '../../../../src/store/locks/roles.ts'
 import { RedisCluster } from '../../../support/redis-cluster.ts'
 import { RedisServer } from '../../../support/redis-server.ts'
 import { describeTools } from '../../../support/tools.ts'
-import { holdLock, readyStores, sessionOf } from '../servers.ts'
+import { holdLock, openStores, readyStores, sessionOf } from '../servers.ts'
 import { EVENTUALLY } from '../workload.ts'
 
 const settings = { appendonly: 'yes', appendfsync: 'always', 'repl-ping-replica-period': '1' }
@@ -78,6 +78,33 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
       expect(await nodes.stores[0].increment('n')).toBe(1)
     })
 
+    it.for(['set', 'del'])('refuses a user who may not run %s, which a confirmation needs', async (command) => {
+      await using primary = await start()
+      await using _replica = await primary.replica()
+      await primary.command('acl', 'setuser', 'default', `-${command}`)
+      await using nodes = await openStores([redis(primary.url)], SHOP)
+
+      const refused = { code: 'ERR_STORE_REFUSED', message: expect.stringContaining('SET and DEL') }
+      await expect(nodes.stores[0].ready({ timeout: 10_000 })).rejects.toMatchObject(refused)
+    })
+
+    it('does not call a write refused if only its confirmation was', async () => {
+      await using primary = await start()
+      await using _replica = await primary.replica()
+      await using nodes = await readyStores([redis(primary.url)], { ...SHOP, heartbeat: 30_000 })
+      await primary.command('acl', 'setuser', 'default', '-set')
+
+      await expect(nodes.stores[0].put('k', 1, BRIEFLY)).rejects.toMatchObject(TIMEOUT)
+    })
+
+    it('tells a node that was given the replica to use the primary', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      await using nodes = await openStores([redis(replica.url)], SHOP)
+
+      await expect(nodes.stores[0].ready(BRIEFLY)).rejects.toThrow(/is read-only: it is a replica.*primary's address/)
+    })
+
     it('says what is at risk if the server rejects WAIT', async () => {
       await using primary = await start()
       await using _replica = await primary.replica()
@@ -113,6 +140,58 @@ for (const program of ['redis-server', 'valkey-server'] as const) {
 
       await giveUpReplica(second)
       expect(await nodes.stores[0].increment('n', 1, PATIENTLY)).toBe(1)
+    })
+
+    /** Starts a Sentinel and a store, and stops a replica whose next start takes several seconds. */
+    async function stopLargeReplica(primary: RedisServer, replica: RedisServer) {
+      await primary.command('eval', "for i = 1, 1000 do redis.call('set', i, string.rep('x', 500)) end", '0')
+      const config = `sentinel monitor shop 127.0.0.1 ${primary.port} 1\nsentinel failover-timeout shop 3000\n`
+      const sentinel = await RedisServer.start({ program, sentinel: config })
+      await sentinel.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
+      const client = { name: 'shop', sentinels: [{ host: sentinel.host, port: sentinel.port }] }
+      const nodes = await readyStores([redis('redis://shop', { client })], SHOP)
+      await nodes.stores[0].increment('n')
+      await replica.stop()
+
+      const slowly = { 'key-load-delay': '10000', 'loading-process-events-interval-bytes': '1024' }
+      return {
+        sentinel,
+        store: nodes.stores[0],
+        restart: () => replica.resume({ ...slowly, replicaof: `${primary.host} ${primary.port}` }),
+        [Symbol.asyncDispose]: () => nodes[Symbol.asyncDispose]().finally(() => sentinel[Symbol.asyncDispose]()),
+      }
+    }
+
+    it('waits for a replica that is loading its data, which Sentinel promotes without the later writes', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      await using setup = await stopLargeReplica(primary, replica)
+      const { sentinel, store } = setup
+      const loading = setup.restart()
+
+      await expect(store.get('n', { consistent: true, ...BRIEFLY })).rejects.toThrow('loading its data')
+      await primary.command('set', 'unconfirmed', '1')
+      await primary.kill()
+      await sentinel.command('sentinel', 'set', 'shop', 'down-after-milliseconds', '1500')
+      await loading
+      await replica.waitFor(/^master/, 'role')
+
+      expect(await replica.command('exists', 'unconfirmed')).toBe('0')
+      expect(await store.increment('n', 1, PATIENTLY)).toBe(2)
+    })
+
+    it('does not wait for a loading replica that Sentinel has forgotten, and so cannot promote', async () => {
+      await using primary = await start()
+      await using replica = await primary.replica()
+      await using setup = await stopLargeReplica(primary, replica)
+      await setup.sentinel.command('sentinel', 'reset', 'shop')
+      const loading = setup.restart()
+
+      expect(await setup.store.increment('n', 1, PATIENTLY)).toBe(2)
+      await expect.poll(() => replica.command('ping').catch(String), EVENTUALLY).toContain('LOADING')
+      expect(await setup.sentinel.command('sentinel', 'replicas', 'shop')).toBe('')
+      await loading
+      await setup.sentinel.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
     })
 
     it('counts a replica once, although a Sentinel lists it by name and by address', async () => {
