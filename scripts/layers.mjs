@@ -172,7 +172,7 @@ const LAYERS = {
       'engines/embedded/embedded-engine.ts',
       'engines/embedded/founding/{messages,recovery}.ts',
       'engines/embedded/disk/*',
-      'engines/database/postgres/schema.ts',
+      'engines/database/postgres/{postgres-engine,schema}.ts',
       'engines/database/*/index.ts',
       'engines/nats/{connection,tls}.ts',
     ],

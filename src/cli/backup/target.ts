@@ -4,7 +4,7 @@ import { hasCode } from '../../base/errors.ts'
 import { visitorName } from '../../base/node-name.ts'
 import { redactUrl } from '../../base/redact.ts'
 import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
-import { postgres } from '../../engines/database/postgres/index.ts'
+import { postgresEngine } from '../../engines/database/postgres/postgres-engine.ts'
 import { redis } from '../../engines/database/redis/index.ts'
 import { mesh } from '../../engines/embedded/embedded-engine.ts'
 import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
@@ -127,8 +127,9 @@ async function withOwnStore<T>(
   }
 }
 
-async function readTarget(url: string, { prefix, schema }: TargetOptions): Promise<StoreDefaults> {
+async function readTarget(url: string, { prefix, schema, scratch }: TargetOptions): Promise<StoreDefaults> {
   if (prefix !== undefined) return { engine: redis(url, { prefix }) }
-  if (schema !== undefined) return { engine: postgres(url, { schema }) }
+  // An export must not create a mistyped schema.
+  if (schema !== undefined) return { engine: postgresEngine(url, { schema }, scratch !== undefined) }
   return await readStoreUrl(url, 'the store URL')
 }

@@ -191,6 +191,20 @@ for (const kind of [POSTGRES, REDIS]) {
   })
 }
 
+describeServer(POSTGRES, '--schema', (server) => {
+  it('is created by an import, but not by an export', async () => {
+    using home = new Home()
+    await using cluster = await Cluster.create()
+    const file = join(home.path, 'backup')
+    await using mistyped = start(cluster, 'export', server().url, file, '--schema', 'stagin')
+    expect(await outcome(mistyped)).toMatchObject({ code: 1, text: expect.stringContaining('stagin has no stores') })
+
+    await succeed(cluster, 'export', server().url, file)
+    await succeed(cluster, 'import', server().url, file, '--schema', 'stagin')
+    await succeed(cluster, 'export', server().url, `${file}2`, '--schema', 'stagin')
+  })
+})
+
 describeServer(REDIS, '--prefix', (server) => {
   it('selects the keys that are exported and imported', async () => {
     using home = new Home()

@@ -1,13 +1,5 @@
-import { OptionError } from '../../../base/errors.ts'
-import { integer, resolveOptions } from '../../../base/options.ts'
-import { passwordFunction } from '../../../base/password.ts'
-import { redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
-import { serverAddress } from '../address.ts'
-import { serverEngine } from '../server-engine.ts'
-import { classifyError } from './failures.ts'
-import { MAX_KEY_LOCKS, PostgresConnection } from './postgres-connection.ts'
-import { checkName } from './schema.ts'
+import { postgresEngine } from './postgres-engine.ts'
 
 /** Options of {@link postgres}. */
 export interface PostgresStoreOptions {
@@ -27,8 +19,6 @@ export interface PostgresStoreOptions {
   readonly password?: (() => string | Promise<string>) | undefined
 }
 
-const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [passwordFunction] } as const
-
 /**
  * A store engine that keeps its values in PostgreSQL 13 or later. It needs version 4 of the `postgres` package, and
  * creates its tables on first use. All stores of a node share one connection pool.
@@ -40,32 +30,5 @@ const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [
  * const store = node.store({ engine: postgres(process.env.DATABASE_URL), keep: 'none' })
  */
 export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
-  const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
-  const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
-  if (schema === undefined) rejectSchemaParameter(url as string)
-
-  return serverEngine(
-    {
-      name: 'postgres',
-      address,
-      settings: [url, poolSize, schema, password],
-      // A step has at most one key, so a group never has to lock the whole store.
-      maxGroupSteps: MAX_KEY_LOCKS,
-      connect: (context) => PostgresConnection.open({ url: url as string, poolSize, schema, password }, context),
-      classify: classifyError,
-    },
-    `${redactUrl(url as string)} ${schema ?? ''}`,
-  )
-}
-
-/**
- * Prisma's `?schema=` often separates staging from production. Ignoring it would mix their stores, and applying it would
- * hide the data that earlier releases have stored. Its default, `public`, separates nothing.
- */
-function rejectSchemaParameter(url: string): void {
-  const schemas = new URLSearchParams(url.split(/\?(.*)/s)[1]).getAll('schema')
-  if (schemas.every((name) => name === 'public' || name === '')) return
-  const advice =
-    'Remove it to keep using existing stores, or choose their schema with the `schema` option of postgres()'
-  throw new OptionError('url', undefined, '', `url: ?schema= does not apply to stores. ${advice}, or with --schema`)
+  return postgresEngine(url, options)
 }

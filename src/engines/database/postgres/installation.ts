@@ -12,6 +12,8 @@ export interface Location {
   readonly schema: string | undefined
   /** The `search_path` that the connection settings ask for. */
   readonly searchPath: string | undefined
+  /** Whether to refuse a schema that has none of the tables. */
+  readonly mustExist?: boolean
 }
 
 /** The tables and functions that a connection uses. */
@@ -88,6 +90,7 @@ export async function openInstallation(
   if (location.searchPath !== undefined) checkSearchPath(location.searchPath, schema, catalog, context)
   const fix = `have an administrator run the output of: tsunagi store schema --schema ${schema} --role ${catalog.role}`
   let objects = objectsIn(catalog, schema)
+  if (location.mustExist && objects.size === 0) throw refusal(`the schema ${schema} has no stores`)
 
   try {
     const missing = await findMissing(query, schema, objects)
