@@ -66,6 +66,15 @@ describe('a store that connected nodes keep in different places', () => {
     await expect.poll(() => excluded(next.store()), WAIT).toEqual([])
   })
 
+  it('may be the passing effect of a flush if the addresses are equal', async () => {
+    await using cluster = await Cluster.create()
+    for (const id of ['1', '2']) {
+      const node = await cluster.join(`node${id}`, { stores: { engine: serverEngine('fake://one', id) } })
+      node.store()
+    }
+    await expect.poll(() => cluster.lines('error', 'If the server was just emptied'), WAIT).toHaveLength(2)
+  })
+
   it("is detected by the servers' ids, not by their addresses", async () => {
     await using cluster = await Cluster.create()
     const join = (name: string, id: string) =>

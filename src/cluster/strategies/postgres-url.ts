@@ -56,5 +56,5 @@ function decode(text: string): string {
 
 /** @param what must not quote a value, which could contain a password */
 export function invalidConnection(what: string): TsunagiError {
-  return new TsunagiError('ERR_DISCOVERY', `the connection option: ${what}`)
+  return new TsunagiError('ERR_DISCOVERY', `invalid PostgreSQL connection: ${what}`)
 }

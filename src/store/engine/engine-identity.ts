@@ -57,7 +57,10 @@ export function describeMismatch(own: EngineIdentity, peer: EngineIdentity): str
 
   const areKnown = own.serverId !== undefined && peer.serverId !== undefined
   if (!areKnown || own.serverId === peer.serverId) return undefined
-  return `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}. ${MISMATCH_ADVICE}`
+  const difference = `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}`
+  // A flush gives the store a new id, which each node learns in its own time.
+  const flush = own.server === peer.server ? 'If the server was just emptied, this ends by itself. Otherwise: ' : ''
+  return `${difference}. ${flush}${MISMATCH_ADVICE}`
 }
 
 /** Whether a peer was excluded for a reason that {@link describeMismatch} gave. */

@@ -548,7 +548,7 @@ const checks = (): void => {
       message: 'role "x" does not exist',
     })
     const unreadable = await reason('postgres://x:hunter2@[/x')
-    expect(unreadable).toMatchObject({ message: expect.stringMatching(/^the connection option: a host/) })
+    expect(unreadable).toMatchObject({ message: expect.stringMatching(/^invalid PostgreSQL connection: a host/) })
     expect((unreadable as Error).cause).toBeUndefined()
   })
 }

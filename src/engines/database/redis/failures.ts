@@ -17,9 +17,10 @@ export const REPAIR_ADVICE =
   'finish the migration as in docs/operate/redis-cluster.md, not with redis-cli --cluster fix'
 export const MIGRATION_ADVICE = `a store's slot is migrating. If the resharding was interrupted, ${REPAIR_ADVICE}`
 
+/** The example has no scheme, because the login of a whole URL would be redacted. */
 const COLON_ADVICE =
   "The URL's login has no colon, so it was sent as a password. For a user without a password, write " +
-  'redis://user:@host as a string, because a URL object drops the colon'
+  'user:@host and pass the URL as a string, because a URL object drops the colon'
 
 /**
  * Adds advice to a refused login. A server that lacks `AUTH` or `HELLO` quotes their arguments, which are removed.

@@ -226,7 +226,8 @@ describeServer(REDIS, 'the driver', (shared) => {
   it('mentions the colon if a login without one is refused', async () => {
     await using guarded = await RedisServer.start({ settings: { requirepass: 'hunter2' } })
     await using nodes = await openStores([redis(guarded.url.replace('//', '//shop@'))])
-    await expect(nodes.stores[0].ready({ timeout: 60_000 })).rejects.toMatchObject(refusal(/WRONGPASS.*colon/))
+    const advice = /WRONGPASS.*colon.* user:@host /
+    await expect(nodes.stores[0].ready({ timeout: 60_000 })).rejects.toMatchObject(refusal(advice))
   })
 
   it('works for a user that is limited to its prefix, and polls if that user has no channels', async () => {
