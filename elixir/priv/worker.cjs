@@ -2997,6 +2997,7 @@ var recentKeyAtoms = new Array(RECENT_KEYS).fill(atom(""));
 function keyAtom(key, depth, index) {
 	const slot = depth * 331 + index * 32 + key.length & RECENT_KEYS - 1;
 	if (recentKeys[slot] !== key) {
+		if (!fitsAtom(key)) throw new TsunagiError("ERR_ENCODE", `an object's key is an atom, which has at most 255 characters of well-formed Unicode. Use a Map for other keys`);
 		recentKeyAtoms[slot] = atom(key);
 		recentKeys[slot] = key;
 	}
