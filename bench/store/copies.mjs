@@ -94,10 +94,15 @@ async function runChild({ entry }) {
     for (let read = 0; read < 100; read++) await store.get('shape')
   }
   await store.putMany(WORKLOADS.map(({ title, value }) => [title, value]))
-  store.service('rows', (/** @type {any} */ shared) => {
-    shared.set('rows', rows(50))
-    return { handleCall: (/** @type {number} */ id, /** @type {any} */ { state }) => state.get('rows')[id].name }
-  })
+
+  // Before Node.js 24, a service's fencing slows down every promise, which `fencing.mjs` measures. So it starts last.
+  /** @type {unknown} */
+  let service
+  const startService = () =>
+    store.service('rows', (/** @type {any} */ shared) => {
+      shared.set('rows', rows(50))
+      return { handleCall: (/** @type {number} */ id, /** @type {any} */ { state }) => state.get('rows')[id].name }
+    })
 
   /** @param {(workload: (typeof WORKLOADS)[number]) => unknown} run */
   const timed = (run) => async (/** @type {number} */ index) => {
@@ -120,6 +125,7 @@ async function runChild({ entry }) {
       for (let i = 0; i < times; i += 100) await Promise.all(Array.from({ length: 100 }, () => update(title)))
     }),
     call: timed(async ({ times }) => {
+      service ??= startService()
       for (let i = 0; i < times; i++) await node.service('rows').call(i % 50)
     }),
     parse: timed(({ value, times }) => {
