@@ -96,8 +96,7 @@ async function runChild({ entry }) {
   await store.putMany(WORKLOADS.map(({ title, value }) => [title, value]))
 
   // Before Node.js 24, a service's fencing slows down every promise, which `fencing.mjs` measures. So it starts last.
-  /** @type {unknown} */
-  let service
+  let hasService = false
   const startService = () =>
     store.service('rows', (/** @type {any} */ shared) => {
       shared.set('rows', rows(50))
@@ -125,7 +124,8 @@ async function runChild({ entry }) {
       for (let i = 0; i < times; i += 100) await Promise.all(Array.from({ length: 100 }, () => update(title)))
     }),
     call: timed(async ({ times }) => {
-      service ??= startService()
+      if (!hasService) startService()
+      hasService = true
       for (let i = 0; i < times; i++) await node.service('rows').call(i % 50)
     }),
     parse: timed(({ value, times }) => {

@@ -155,7 +155,7 @@ export class StoreCore {
     evicted: 0,
   }
   readonly pendingWrites = new PendingWrites()
-  /** Counts a put from its call. The engine counts only the writes that have reached it, but those of all kinds. */
+  /** Counts a put from its call. The engine counts every kind of write, but only once it has reached the engine. */
   readonly pendingBytes = new PendingBytes()
   readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()

@@ -1,7 +1,7 @@
 // While a slot migrates, its keys move one by one, and the old primary turns scripts away. But a primary can also serve a
 // slot with only some of its keys, or none: the replica of a dead primary may know nothing of the migration, and
-// `redis-cli --cluster fix` closes the slot before it moves the keys. So every script first counts the store's keys. Those
-// that are missing cannot be told from lost ones, or from those of a new store, except by finding them on another shard.
+// `redis-cli --cluster fix` closes the slot before it moves the keys. So every script first counts the store's keys. Only
+// finding the missing keys on another shard tells a split store from a new or a damaged one.
 
 import { withTimeout } from '../../../base/wait.ts'
 import { staggeredRace } from '../../../cluster/strategies/staggered-race.ts'
