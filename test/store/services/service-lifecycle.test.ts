@@ -48,10 +48,10 @@ describe('a service', () => {
     expect([starts, failures]).toEqual([2, []])
   })
 
-  it('fails to start with a merge method, which would never be called', async () => {
+  it('fails to start with asyncRollback: false, because the changes that it kept would be lost', async () => {
     const { failures, store } = await setup()
-    const service = store.service('old', () => ({ ...instance, merge() {} }))
-    await expect.poll(() => failures[0], EVENTUALLY).toContain('cannot have a merge method')
+    const service = store.service('old', () => ({ ...instance, asyncRollback: false }))
+    await expect.poll(() => failures[0], EVENTUALLY).toContain('Remove asyncRollback')
     await service.close()
   })
 
