@@ -6,7 +6,7 @@ export const DIFFERENCES = {
   'sessions-and-caches.md': {
     hashedKeys: 'listings then show a hash instead of the key',
     sessionExpires: '`cookie.expires` is a `Date` that reflects the last request',
-    sessionStaysDestroyed: 'A session that was destroyed or has expired stays gone',
+    sessionStaysDestroyed: 'A destroyed, regenerated or expired session stays gone',
     sessionCookieChange: 'A request that changes only the cookie is saved too',
     sessionSlowRequest: 'A slow request cannot shorten a lifetime that another request extended',
     sessionImport: 'A session that is saved as parsed JSON gets its full lifetime again',

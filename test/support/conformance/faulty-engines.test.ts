@@ -1,6 +1,7 @@
 import { expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import type { Delete, Put } from '../../../src/store/engine/engine.ts'
+import { readSnapshot } from '../../../src/store/engine/value-snapshot.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { MemoryCluster } from '../../store/memory-engine.ts'
 import { storeEngineChecks } from './store-engine-checks.ts'
@@ -19,9 +20,10 @@ function alteringWrites(change: (write: Put | Delete) => object): Fault {
 
 const ignoresVersions = alteringWrites(() => ({ expected: undefined }))
 const ignoresLifetimes = alteringWrites(() => ({ ttl: undefined }))
-const roundsNumbers = alteringWrites((write) =>
-  write.kind === 'put' && typeof write.value === 'number' ? { value: Math.round(write.value) } : {},
-)
+const roundsNumbers = alteringWrites((write) => {
+  const value = write.kind === 'put' ? readSnapshot(write.value) : undefined
+  return typeof value === 'number' ? { value: Math.round(value) } : {}
+})
 const reportsEveryDeletion: Fault = (engine) => {
   const submit = engine.submit.bind(engine)
   engine.submit = async (command, from) => ({ ...(await submit(command, from)), changed: [true] })
