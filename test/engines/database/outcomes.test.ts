@@ -17,7 +17,7 @@ import { DELAY_MS, type StatementFault, StatementProxy } from './statement-proxy
 const project = process.env.TSUNAGI_TEST_CLIENTS
 if (project !== undefined) {
   const load = createRequire(join(project, 'package.json'))
-  const loadPostgres = vi.fn(() => ({ default: load('postgres') }))
+  const loadPostgres = vi.fn(() => load('postgres'))
   const loadRedis = vi.fn(() => ({ Redis: load('ioredis').Redis }))
   vi.doMock('postgres', loadPostgres)
   vi.doMock('ioredis', loadRedis)
