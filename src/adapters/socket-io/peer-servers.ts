@@ -44,7 +44,8 @@ export class PeerServers {
    * ticks, and must not blame its peers for the heartbeats that it has not read.
    */
   watch(timeoutMs: number, onTimeout: (uid: string) => void): Timer {
-    const tickMs = Math.min(Math.max(timeoutMs, MIN_TICK_MS), MAX_TICK_MS)
+    // The ticks just before and just after a pause must not add up to a timeout.
+    const tickMs = Math.min(Math.max(timeoutMs / 3, MIN_TICK_MS), MAX_TICK_MS)
     return every(tickMs, systemClock, () => {
       for (const [uid, peer] of this.#peers) {
         // The first tick can come right after the message, so it does not count.

@@ -284,6 +284,14 @@ describe('a peer server', () => {
     expect([timeouts, peers.successors]).toEqual([['a 4000', 'b 7000'], ['a']])
   })
 
+  it('outlives two ticks even of a short timeout, which is what a blocked process sees around its pause', () => {
+    const { peers } = setUp()
+    const timeouts: number[] = []
+    peers.watch(600, () => timeouts.push(clock.now()))
+    clock.advance(2000)
+    expect(timeouts).toEqual([800, 800])
+  })
+
   it('is no successor after its handover, even if another heartbeat follows, and delays no claim', async () => {
     const { hear, peers } = setUp()
     const claim = peers.claim('1', '')
