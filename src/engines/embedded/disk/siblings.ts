@@ -211,6 +211,7 @@ export class Siblings {
     if (!isShared && folder.storeId !== this.#replica.storeId) return
     const holder = DirectoryLock.lastHolder(path)
     if (this.#isPeer(holder?.client)) return
+    if (holder === undefined) this.#replica.lineage.noteUnlocked(folder.id)
     // Taking the lock of a blank folder removes it if it is stale.
     const hasStaleLock = holder !== undefined && this.#replica.storeId === undefined
     if (!this.#isOfInterest(folder) && !hasStaleLock) return

@@ -127,6 +127,26 @@ describe('processes that share a directory', { timeout: 120_000 }, () => {
     expect(folderPaths(directory)).toHaveLength(Math.max(3, count))
   })
 
+  it.each([1, 2])('free the locks of all three earlier processes at once when only %i return', async (count) => {
+    const live = join(root, 'live')
+    {
+      await using earlier = await startWorkers([live, live, live])
+      for (const store of earlier.stores) await store.ready({ ...WAIT, nodes: 2 })
+      const held = await Promise.all(earlier.stores.map((store, i) => store.lock(`job ${i}`, WAIT)))
+      await earlier.stores[0].put('k', 1, { ...WAIT, durability: 'all' })
+      copyAsKilled(live, directory)
+      for (const lock of held) await lock.release()
+    }
+
+    await using workers = await startWorkers(new Array(count).fill(directory))
+    const [store] = workers.stores
+    await store.ready(WAIT)
+
+    // Without a proof that its holder has ended, a lock passes on after 9 seconds.
+    const jobs = [0, 1, 2].map((i) => store.lock(`job ${i}`, () => i, { timeout: 6000 }))
+    expect(await Promise.all(jobs)).toEqual([0, 1, 2])
+  })
+
   it('reuse the folders that were inherited', async () => {
     await killThree()
     await writeAlone()
