@@ -23,21 +23,14 @@ import type { SubscriptionImpl } from './subscription.ts'
 /** Excludes subscriptions from a broadcast. */
 export type ExcludeFilter = (subscription: SubscriptionImpl) => boolean
 
-/** A message for the subscribers on this node. This is a class because one is allocated per message. */
-export class Dispatch {
+/** A message for the subscribers on this node. */
+export interface Dispatch {
   readonly message: SharedMessage
   /** Undefined for a local message, to which decode options do not apply. */
-  readonly as: DecodeAs | undefined
-  readonly except: ExcludeFilter | undefined
+  readonly as?: DecodeAs | undefined
+  readonly except?: ExcludeFilter | undefined
   /** Undefined for the default dispatcher. */
-  readonly dispatcher: Dispatcher | undefined
-
-  constructor(message: SharedMessage, as?: DecodeAs, except?: ExcludeFilter, dispatcher?: Dispatcher) {
-    this.message = message
-    this.as = as
-    this.except = except
-    this.dispatcher = dispatcher
-  }
+  readonly dispatcher?: Dispatcher | undefined
 }
 
 /** The number of queued messages to deliver before yielding to the event loop. */
@@ -79,9 +72,8 @@ export class LocalDelivery {
   deliver(message: SharedMessage, module: Atom | undefined, except: ExcludeFilter | undefined, as?: DecodeAs): void {
     if (this.#subscribers.size === 0) return
     const dispatcher = isDefault(module) ? undefined : this.#dispatchers.get((module as Atom).name)
-    if (dispatcher !== undefined || isDefault(module)) {
-      return this.dispatch(new Dispatch(message, as, except, dispatcher))
-    }
+    if (dispatcher !== undefined || isDefault(module)) return this.dispatch({ message, as, except, dispatcher })
+
     const { topic, node } = message
     const error = new Error(`this node has no dispatcher ${module?.name}: add it to the dispatchers option`)
     this.#reports.lost('unknown-dispatcher', 1, withoutUndefined({ topic, error, node }))
@@ -140,7 +132,7 @@ export class LocalDelivery {
     }
     this.#queuedBytes += message.bytes
     // A remote message can be decoded again only while its frame is being handled, so decode it now.
-    this.#queue.push(new Dispatch(message, as && this.#subscribers.decodeAhead(message, as), except, dispatcher))
+    this.#queue.push({ message, as: as && this.#subscribers.decodeAhead(message, as), except, dispatcher })
   }
 }
 
@@ -169,15 +161,10 @@ interface PatternGroup {
   readonly matches: (topic: string) => boolean
 }
 
-interface IndexedPattern {
-  readonly group: SubscriberGroup
-  readonly removeFromIndex: () => void
-}
-
 /** The subscriptions of this node. */
 export class Subscribers {
   readonly #topics = new Map<string, SubscriberGroup>()
-  readonly #patterns = new Map<string, IndexedPattern>()
+  readonly #patterns = new Map<string, SubscriberGroup>()
   /** The patterns by their literal prefix, so that a message is tested only against those that could match it. */
   readonly #patternIndex = new PrefixIndex<PatternGroup>()
   /** The number of subscriptions with their own decode options. While it is 0, messages take a fast path. */
@@ -204,25 +191,24 @@ export class Subscribers {
     const { topic, pattern } = subscription
     this.#size++
     if (subscription.terms !== undefined) this.#customDecodeCount++
-    const group = pattern ? this.#patterns.get(topic)?.group : this.#topics.get(topic)
-    if (group !== undefined) return group.add(subscription)
-    const fresh = new SubscriberGroup()
-    fresh.add(subscription)
-    if (pattern) this.#addPattern(topic, fresh)
-    else this.#topics.set(topic, fresh)
+    const group = getOrAdd(pattern ? this.#patterns : this.#topics, topic, () => new SubscriberGroup())
+    group.add(subscription)
+    if (group.size > 1) return
+    if (pattern) group.unindex = this.#patternIndex.addPrefix(literalPrefix(topic), { group, matches: matcher(topic) })
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, true)
   }
 
   delete(subscription: SubscriptionImpl): void {
     const { topic, pattern } = subscription
-    const group = pattern ? this.#patterns.get(topic)?.group : this.#topics.get(topic)
+    const groups = pattern ? this.#patterns : this.#topics
+    const group = groups.get(topic)
     if (group === undefined || subscription.place === -1) return
     group.delete(subscription)
     this.#size--
     if (subscription.terms !== undefined) this.#customDecodeCount--
     if (group.size > 0) return
-    if (pattern) this.#deletePattern(topic)
-    else this.#topics.delete(topic)
+    groups.delete(topic)
+    group.unindex?.()
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, false)
   }
 
@@ -267,7 +253,7 @@ export class Subscribers {
 
   *counts(): Generator<TopicCount, void, undefined> {
     for (const [topic, { size }] of this.#topics) yield { topic, pattern: false, subscriptions: size }
-    for (const [topic, { group }] of this.#patterns) yield { topic, pattern: true, subscriptions: group.size }
+    for (const [topic, { size }] of this.#patterns) yield { topic, pattern: true, subscriptions: size }
   }
 
   /** The subscriptions to a topic, excluding pattern subscriptions. */
@@ -276,8 +262,7 @@ export class Subscribers {
   }
 
   *all(): Generator<SubscriptionImpl, void, undefined> {
-    for (const group of [...this.#topics.values()]) yield* group
-    for (const { group } of [...this.#patterns.values()]) yield* group
+    for (const group of [...this.#topics.values(), ...this.#patterns.values()]) yield* group
   }
 
   /** Delivers a message to its topic's subscriptions, then to matching patterns. Returns the number of recipients. */
@@ -328,16 +313,6 @@ export class Subscribers {
   #matchingPatterns(topic: string): readonly PatternGroup[] {
     return this.#patternIndex.matching(topic, ({ matches }) => matches(topic))
   }
-
-  #addPattern(pattern: string, group: SubscriberGroup): void {
-    const removeFromIndex = this.#patternIndex.addPrefix(literalPrefix(pattern), { group, matches: matcher(pattern) })
-    this.#patterns.set(pattern, { group, removeFromIndex })
-  }
-
-  #deletePattern(pattern: string): void {
-    this.#patterns.get(pattern)?.removeFromIndex()
-    this.#patterns.delete(pattern)
-  }
 }
 
 function recipient(subscription: SubscriptionImpl, original: SharedMessage): Recipient {
@@ -377,6 +352,8 @@ function cacheKey({ binaries, maps, floats, atoms }: DecodeOptions): string {
 
 /** The subscriptions to one topic or pattern, in the order they were added. Adding and deleting is O(1). */
 class SubscriberGroup {
+  /** Removes a pattern's group from the index of patterns. */
+  unindex: (() => void) | undefined
   /** Deleted subscriptions leave holes, which are removed when there are many. */
   #slots: (SubscriptionImpl | undefined)[] = []
   #size = 0
@@ -394,7 +371,6 @@ class SubscriberGroup {
   }
 
   delete(subscription: SubscriptionImpl): void {
-    if (this.#slots[subscription.place] !== subscription) return
     this.#slots[subscription.place] = undefined
     subscription.place = -1
     this.#size--

@@ -3,7 +3,7 @@ import { DecodeError, type DecodeOptions, type Term } from '../erlang/term/index
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { typesOf } from '../erlang/term/type-registry.ts'
 import { type DecodeAs, LOSSLESS, SharedMessage, tryDecode } from './delivery.ts'
-import { Dispatch, type ExcludeFilter } from './local-delivery.ts'
+import type { Dispatch, ExcludeFilter } from './local-delivery.ts'
 import { matcher } from './pattern.ts'
 import { decodeRetained, isLater, type Retained, type RetainedStamp, type RetainedValues } from './retained.ts'
 import type { SubscriptionImpl } from './subscription.ts'
@@ -56,7 +56,7 @@ export class Replay {
     const as: DecodeAs = (terms) => decodeRetained(kept, terms)
     // The caller drops a message whose types this node cannot restore.
     const decoded = findTypeFailure(message) === undefined ? as(this.#terms) : message
-    return new Dispatch(this.#share(kept, decoded), as, ({ replay }) => !replay)
+    return { message: this.#share(kept, decoded), as, except: ({ replay }) => !replay }
   }
 
   #share({ topic, stamp, encoded }: Retained, message: Term): SharedMessage {

@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import { SharedMessage } from '../../src/pubsub/delivery.ts'
-import { Dispatch, Subscribers } from '../../src/pubsub/local-delivery.ts'
+import { Subscribers } from '../../src/pubsub/local-delivery.ts'
 import { CallbackSubscription } from '../../src/pubsub/subscription.ts'
 
 function subscribeAll(patterns: readonly string[]) {
@@ -14,7 +14,7 @@ function subscribeAll(patterns: readonly string[]) {
     return subscription
   })
   const send = (topic: string): string[] => {
-    subscribers.dispatch(new Dispatch(new SharedMessage({ topic, message: 1, node: 'n', replayed: false }, {})))
+    subscribers.dispatch({ message: new SharedMessage({ topic, message: 1, node: 'n', replayed: false }, {}) })
     return reached.splice(0)
   }
   return { subscribers, subscriptions, send }

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { SharedMessage } from '../../src/pubsub/delivery.ts'
-import { Dispatch, Subscribers } from '../../src/pubsub/local-delivery.ts'
+import { Subscribers } from '../../src/pubsub/local-delivery.ts'
 import { CallbackSubscription } from '../../src/pubsub/subscription.ts'
 import '../support/seed.ts'
 
@@ -56,9 +56,9 @@ describe('subscribers', () => {
             )
             const gone = new Set(doomed)
             const expected = all.filter((each, i) => i === 0 || !gone.has(each))
-            subscribers.dispatch(
-              new Dispatch(new SharedMessage({ topic: it.topic, message: 1, node: 'n', replayed: false }, {})),
-            )
+            subscribers.dispatch({
+              message: new SharedMessage({ topic: it.topic, message: 1, node: 'n', replayed: false }, {}),
+            })
             expect(reached).toEqual(expected)
             doomed = []
           }
