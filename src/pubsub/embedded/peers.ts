@@ -7,7 +7,7 @@ import type { PgScope, PgScopeEvents } from '../../erlang/kernel/pg/pg-scope.ts'
 import { asInternalCall } from '../../erlang/process/response-times.ts'
 import { encodeTerm } from '../../erlang/term/encode.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../erlang/term/index.ts'
-import { type TypeRegistry, typesOf } from '../../erlang/term/type-registry.ts'
+import { typesOf } from '../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { PHOENIX_PUBSUB } from '../delivery.ts'
 import type { DropCause, DropDetail, EngineContext, Outgoing, PubSubHost } from '../engine.ts'
@@ -95,12 +95,19 @@ export class PubSubPeers {
   }
 }
 
+/** A message in its form for either Tsunagi or BEAM nodes, which later changes to the original objects do not affect. */
+interface EncodedMessage {
+  readonly outgoing: Outgoing
+  readonly form: Tuple
+  readonly bytes: number
+}
+
 /**
  * Messages held until a node reports whether it has a dispatcher. Later messages to that node are also held, to
  * preserve their order.
  */
 export interface HeldMessages {
-  readonly messages: { readonly outgoing: Outgoing; readonly form: Tuple; readonly bytes: number }[]
+  readonly messages: EncodedMessage[]
   bytes: number
 }
 
@@ -257,23 +264,21 @@ export class PeerSender {
     if (first !== undefined && peers.length === 1 && this.#isPlain(first, outgoing))
       return this.#sendDirect(first, outgoing)
 
-    const forms = new EncodedForms(
-      outgoing,
-      peers.every(({ node }) => internals.linkTo(node)?.nativeRecords !== false),
-      typesOf(this.#context.terms),
-    )
-
     // Encode every form before sending any, so that an encoding error cannot cause a partial broadcast.
-    if (first === undefined) forms.for(true)
+    const nativeRecords = peers.every(({ node }) => internals.linkTo(node)?.nativeRecords !== false)
+    let tsunagi = first === undefined ? this.#encode(outgoing, true, nativeRecords) : undefined
+    let beam: EncodedMessage | undefined
     for (const { node } of peers) {
-      forms.for(internals.isOurs(node))
-      internals.linkTo(node)?.send.checkSize(forms.bytes)
+      const isTsunagi = internals.isOurs(node)
+      if (isTsunagi) tsunagi ??= this.#encode(outgoing, true, nativeRecords)
+      else beam ??= this.#encode(outgoing, false, nativeRecords)
+      internals.linkTo(node)?.send.checkSize(((isTsunagi ? tsunagi : beam) as EncodedMessage).bytes)
     }
 
     let belowHighWater = true
     for (const peer of peers) {
-      const form = forms.for(internals.isOurs(peer.node))
-      belowHighWater = this.#sendToPeer(peer, outgoing, form, forms.bytes) && belowHighWater
+      const encoded = (internals.isOurs(peer.node) ? tsunagi : beam) as EncodedMessage
+      belowHighWater = this.#sendToPeer(peer, encoded) && belowHighWater
     }
 
     this.#reportLosses()
@@ -300,7 +305,7 @@ export class PeerSender {
     if (held === undefined) return
     peer.held = undefined
     // If a message needs another dispatcher check, it and all later messages are held again.
-    for (const { outgoing, form, bytes } of held.messages) this.#sendToPeer(peer, outgoing, form, bytes)
+    for (const encoded of held.messages) this.#sendToPeer(peer, encoded)
     this.#reportLosses()
   }
 
@@ -313,33 +318,39 @@ export class PeerSender {
 
   /** Encodes the message directly into the buffer of a link, which uses the link's atom cache. */
   #sendDirect(peer: PubSubPeer, outgoing: Outgoing): boolean {
-    const { topic, message, stringKeys } = outgoing
+    const { topic, message } = outgoing
     try {
       const belowHighWater = this.#write(peer, outgoing, forward(topic, message, PHOENIX_PUBSUB, undefined))
       this.#reportLosses()
       return belowHighWater
     } catch (error) {
       // The path in this error starts at the whole tuple. Encode the message alone to get the right path.
-      if (hasCode(error, 'ERR_ENCODE')) {
-        const isTsunagi = internalsOf(this.#context.host).isOurs(peer.node)
-        encodeTerm(
-          message,
-          { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: isTsunagi },
-          typesOf(this.#context.terms),
-        )
-      }
+      if (hasCode(error, 'ERR_ENCODE')) this.#encode(outgoing, internalsOf(this.#context.host).isOurs(peer.node), true)
       throw error
     }
   }
 
-  /** @param form the encoded message, which later changes to the original objects do not affect */
-  #sendToPeer(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
-    if (peer.held !== undefined) return this.#hold(peer, outgoing, form, bytes)
+  /**
+   * @param forTsunagi true for Tsunagi nodes, which distinguish bytes from text and retain values; false for BEAM nodes
+   * @param nativeRecords whether all receiving nodes support native records
+   * @throws EncodeError with the path to the value
+   */
+  #encode(outgoing: Outgoing, forTsunagi: boolean, nativeRecords: boolean): EncodedMessage {
+    const { topic, message, dispatcher = PHOENIX_PUBSUB, stringKeys, retained } = outgoing
+    const keys = stringKeys ? 'strings' : 'atoms'
+    const encoded = encodeTerm(message, { keys, forTsunagi, nativeRecords }, typesOf(this.#context.terms))
+    const form = forward(topic, encoded as unknown as Term, dispatcher, forTsunagi ? retained : undefined)
+    return { outgoing, form, bytes: encoded.bytes.length }
+  }
+
+  #sendToPeer(peer: PubSubPeer, encoded: EncodedMessage): boolean {
+    if (peer.held !== undefined) return this.#hold(peer, encoded)
+    const { outgoing, form } = encoded
     const { dispatcher } = outgoing
     const internals = internalsOf(this.#context.host)
     if (dispatcher !== undefined && dispatcher !== PHOENIX_PUBSUB && !internals.isOurs(peer.node)) {
       const has = peer.dispatchers.has(dispatcher, () => this.flush(peer))
-      if (has === undefined) return this.#hold(peer, outgoing, form, bytes)
+      if (has === undefined) return this.#hold(peer, encoded)
       if (!has) {
         this.#lost(peer, 'unknown-dispatcher', outgoing)
         return true
@@ -369,15 +380,15 @@ export class PeerSender {
     }
   }
 
-  #hold(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
+  #hold(peer: PubSubPeer, encoded: EncodedMessage): boolean {
     peer.held ??= { messages: [], bytes: 0 }
     const { held } = peer
-    if (held.messages.length >= MAX_HELD_MESSAGES || held.bytes + bytes > MAX_HELD_BYTES) {
-      this.#lost(peer, 'link-full', outgoing)
+    if (held.messages.length >= MAX_HELD_MESSAGES || held.bytes + encoded.bytes > MAX_HELD_BYTES) {
+      this.#lost(peer, 'link-full', encoded.outgoing)
       return false
     }
-    held.messages.push({ outgoing, form, bytes })
-    held.bytes += bytes
+    held.messages.push(encoded)
+    held.bytes += encoded.bytes
     return true
   }
 
@@ -392,48 +403,5 @@ export class PeerSender {
   #reportLosses(): void {
     if (this.#losses.length === 0) return
     for (const [cause, detail] of this.#losses.splice(0)) this.#context.dropped(cause, 1, detail)
-  }
-}
-
-/** One message in its Tsunagi and BEAM forms, each encoded on first use. */
-class EncodedForms {
-  readonly #outgoing: Outgoing
-  readonly #nativeRecords: boolean
-  readonly #types: TypeRegistry | undefined
-  #beam: Tuple | undefined
-  #tsunagi: Tuple | undefined
-  /** The size of the encoded message. */
-  bytes = 0
-
-  /** @param nativeRecords whether all receiving nodes support native records */
-  constructor(outgoing: Outgoing, nativeRecords: boolean, types: TypeRegistry | undefined) {
-    this.#types = types
-    this.#outgoing = outgoing
-    this.#nativeRecords = nativeRecords
-  }
-
-  /**
-   * @param isTsunagi true for Tsunagi nodes, which distinguish bytes from text and retain values; false for BEAM nodes
-   * @throws EncodeError with the path to the value
-   */
-  for(isTsunagi: boolean): Tuple {
-    if (isTsunagi) {
-      this.#tsunagi ??= this.#make(true)
-      return this.#tsunagi
-    }
-    this.#beam ??= this.#make(false)
-    return this.#beam
-  }
-
-  #make(isTsunagi: boolean): Tuple {
-    const { topic, message, dispatcher = PHOENIX_PUBSUB, stringKeys, retained } = this.#outgoing
-    const keys = stringKeys ? 'strings' : 'atoms'
-    const encoded = encodeTerm(
-      message,
-      { keys, forTsunagi: isTsunagi, nativeRecords: this.#nativeRecords },
-      this.#types,
-    )
-    this.bytes = encoded.bytes.length
-    return forward(topic, encoded as unknown as Term, dispatcher, isTsunagi ? retained : undefined)
   }
 }
