@@ -1,5 +1,14 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { atom, isTuple, Pid, type Reference, type Term, tuple } from '../../erlang/term/index.ts'
+import {
+  atom,
+  DecodeError,
+  isTuple,
+  Pid,
+  type Reference,
+  type Term,
+  type Tuple,
+  tuple,
+} from '../../erlang/term/index.ts'
 import { type Delta, type Mergeable, noContext } from './delta.ts'
 import {
   addToValues,
@@ -77,42 +86,13 @@ export function gracefulPermdown(replica: ReplicaKey): Term {
  * Source: `Phoenix.Tracker.Shard`, identical in phoenix_pubsub 2.0 to 2.2.
  */
 export function readMessage(message: Term, maxItems: number): TrackerMessage | undefined {
-  if (!isTuple(message) || message[0] !== PUB) return undefined
-  const reader = new StateReader(maxItems)
-  const replica = readReplica(message[message[1] === TRANSFER_REQ || message[1] === TRANSFER_ACK ? 3 : 2])
-  if (replica === undefined) return undefined
-
-  switch (message[1]) {
-    case HEARTBEAT: {
-      if (message.length !== 5) return undefined
-      const context = readClock(reader, message[4])
-      const delta = message[3] === EMPTY ? undefined : reader.delta(message[3])
-      if (context === undefined || (delta === undefined && message[3] !== EMPTY)) return undefined
-      return { kind: 'heartbeat', replica, delta, context, shape: reader.shape }
-    }
-    case TRANSFER_REQ: {
-      const context = message.length === 5 ? readClock(reader, message[4]) : undefined
-      return context === undefined ? undefined : { kind: 'transfer-request', replica, ref: message[2], context }
-    }
-    case TRANSFER_ACK: {
-      if (message.length !== 5) return undefined
-      const what = message[4]
-      if (!isTuple(what)) {
-        const delta = reader.delta(what)
-        return delta === undefined ? undefined : { kind: 'transfer', replica, delta, shape: reader.shape }
-      }
-      const state = what.length === 2 ? reader.state(what[0], what[1]) : undefined
-      return state === undefined ? undefined : { kind: 'transfer-all', replica, state, shape: reader.shape }
-    }
-    case GRACEFUL_PERMDOWN:
-      return message.length === 3 ? { kind: 'permdown', replica } : undefined
-    default:
-      return undefined
+  try {
+    return new MessageReader(maxItems).message(message)
+  } catch (error) {
+    // Besides a malformed part, this can be a key that is nested too deeply.
+    if (error instanceof TsunagiError) return undefined
+    throw error
   }
-}
-
-function readClock(reader: StateReader, term: Term): Context | undefined {
-  return isTuple(term) && term.length === 2 ? reader.context(term[1]) : undefined
 }
 
 function clockTerm(replica: ReplicaKey, context: Context): Term {
@@ -165,13 +145,8 @@ function cloudsTerm({ clouds }: Mergeable, shape: MapSetShape): Term {
   const term = new Map<Term, Term>()
   for (const [replica, cloud] of clouds) {
     const name = replicaTerm(replica)
-    term.set(
-      name,
-      makeMapSet(
-        Array.from(cloud, (clock) => tuple(name, clock)),
-        shape,
-      ),
-    )
+    const tags = Array.from(cloud, (clock) => tuple(name, clock))
+    term.set(name, makeMapSet(tags, shape))
   }
 
   return term
@@ -195,12 +170,12 @@ const VALUES = atom('values')
 const RANGE = atom('range')
 
 /**
- * Reads the parts of one message, with a common limit on their size. The methods return undefined if any part is
- * malformed: merging only the rest could remove valid entries.
+ * Reads the parts of one message, with a common limit on their size. The methods throw if any part is malformed: merging
+ * only the rest could remove valid entries.
  */
-export class StateReader {
+class MessageReader {
   /** The `MapSet` layout of the sets that were read. */
-  shape: MapSetShape | undefined
+  #shape: MapSetShape | undefined
   #remainingItems: number
 
   /** @param maxItems maximum number of entries, tags and clocks */
@@ -208,54 +183,59 @@ export class StateReader {
     this.#remainingItems = maxItems
   }
 
+  message(message: Term): TrackerMessage {
+    check(isTuple(message) && message[0] === PUB)
+    if (message[1] === GRACEFUL_PERMDOWN) return { kind: 'permdown', replica: toReplica(elements(message, 3)[2]) }
+    if (message[1] === HEARTBEAT) {
+      const [, , sender, changes, clock] = elements(message, 5)
+      const context = this.#context(elements(clock, 2)[1])
+      const delta = changes === EMPTY ? undefined : this.#delta(changes)
+      return { kind: 'heartbeat', replica: toReplica(sender), delta, context, shape: this.#shape }
+    }
+
+    const [, type, ref, sender, content] = elements(message, 5)
+    const replica = toReplica(sender)
+    if (type === TRANSFER_REQ) {
+      return { kind: 'transfer-request', replica, ref, context: this.#context(elements(content, 2)[1]) }
+    }
+    check(type === TRANSFER_ACK)
+    if (isTuple(content)) return { kind: 'transfer-all', replica, state: this.#state(content), shape: this.#shape }
+    return { kind: 'transfer', replica, delta: this.#delta(content), shape: this.#shape }
+  }
+
   /** `%Phoenix.Tracker.State{mode: :delta}` */
-  delta(term: Term): Delta | undefined {
-    if (!isState(term, DELTA)) return undefined
-    const range = term.get(RANGE)
-    if (!isTuple(range) || range.length !== 2) return undefined
-    const start = this.context(range[0])
-    const end = this.context(range[1])
-    const clouds = this.#clouds(term.get(CLOUDS))
-    const values = this.#values(term.get(VALUES))
-    if (start === undefined || end === undefined || clouds === undefined || values === undefined) return undefined
-    return { context: noContext, clouds, values, start, end }
+  #delta(term: Term): Delta {
+    check(isState(term, DELTA))
+    const [start, end] = elements(term.get(RANGE), 2)
+    const [clouds, values] = [this.#clouds(term.get(CLOUDS)), this.#values(term.get(VALUES))]
+    return { context: noContext, clouds, values, start: this.#context(start), end: this.#context(end) }
   }
 
   /** `{%Phoenix.Tracker.State{mode: :normal}, Values}` */
-  state(term: Term, list: Term): Mergeable | undefined {
-    if (!isState(term, NORMAL)) return undefined
-    const context = this.context(term.get(CONTEXT))
-    const clouds = this.#clouds(term.get(CLOUDS))
-    const values = this.#values(list)
-    if (context === undefined || clouds === undefined || values === undefined) return undefined
-    return { context, clouds, values }
+  #state(term: Term): Mergeable {
+    const [state, values] = elements(term, 2)
+    check(isState(state, NORMAL))
+    const context = this.#context(state.get(CONTEXT))
+    return { context, clouds: this.#clouds(state.get(CLOUDS)), values: this.#values(values) }
   }
 
   /** `%{{Name, Vsn} => Clock}` */
-  context(term: Term): Context | undefined {
-    if (!this.#isMap(term)) return undefined
-    const context = new Map<ReplicaKey, number>()
-    for (const [key, clock] of term) {
-      const replica = readReplica(key)
-      if (replica === undefined || !isClock(clock)) return undefined
-      context.set(replica, clock)
-    }
-    return context
+  #context(term: Term): Context {
+    return new Map(Array.from(this.#map(term), ([replica, clock]) => [toReplica(replica), toClock(clock)]))
   }
 
   /** `%{Replica => MapSet.new([{Replica, Clock}])}` */
-  #clouds(term: Term): Clouds | undefined {
-    if (!this.#isMap(term)) return undefined
+  #clouds(term: Term): Clouds {
     const clouds: MutableClouds = new Map()
-    for (const [key, set] of term) {
-      const replica = readReplica(key)
+    for (const [key, set] of this.#map(term)) {
+      const replica = toReplica(key)
       const read = readMapSet(set)
-      if (replica === undefined || read === undefined) return undefined
-      this.shape = read.shape
+      check(read !== undefined)
+      this.#shape = read.shape
       const cloud = new Set<number>()
       for (const element of read.elements) {
-        const tag = --this.#remainingItems < 0 ? undefined : readTag(element)
-        if (tag === undefined || tag.replica !== replica) return undefined
+        const tag = toTag(element)
+        check(--this.#remainingItems >= 0 && tag.replica === replica)
         cloud.add(tag.clock)
       }
       clouds.set(replica, cloud)
@@ -265,55 +245,53 @@ export class StateReader {
   }
 
   /** `%{{Replica, Clock} => {Pid, Topic, Key, Meta}}` */
-  #values(term: Term): PresenceValues | undefined {
-    if (!this.#isMap(term)) return undefined
+  #values(term: Term): PresenceValues {
     const values: MutableValues = new Map()
-    for (const [key, value] of term) {
-      const tag = readTag(key)
-      if (tag === undefined || !isTuple(value) || value.length !== 4) return undefined
-      const [pid, topic, name, meta] = value as unknown as [Term, Term, Term, Term]
-      if (!(pid instanceof Pid) || !(meta instanceof Map)) return undefined
-      const entry = makeEntry(tag, { pid, topic, key: name, meta })
-      if (entry === undefined) return undefined
-      addToValues(values, entry)
+    for (const [tag, value] of this.#map(term)) {
+      const { replica, clock } = toTag(tag)
+      const [pid, topic, key, meta] = elements(value, 4)
+      check(pid instanceof Pid && meta instanceof Map)
+      addToValues(values, new Entry(replica, clock, { pid, topic, key, meta }))
     }
 
     return values
   }
 
-  #isMap(term: Term): term is ReadonlyMap<Term, Term> {
-    if (!(term instanceof Map)) return false
+  #map(term: Term): ReadonlyMap<Term, Term> {
+    check(term instanceof Map && term.size <= this.#remainingItems)
     this.#remainingItems -= term.size
-    return this.#remainingItems >= 0
+    return term
   }
+}
+
+function check(isValid: boolean): asserts isValid {
+  if (!isValid) throw new DecodeError('the message of a tracker is malformed')
+}
+
+function elements(term: Term, size: number): Tuple {
+  check(isTuple(term) && term.length === size)
+  return term
 }
 
 function isState(term: Term, mode: Term): term is ReadonlyMap<Term, Term> {
   return term instanceof Map && term.get(STRUCT) === STATE && term.get(MODE) === mode
 }
 
-function isClock(term: Term): term is number {
-  return typeof term === 'number' && Number.isSafeInteger(term) && term >= 0 && !Object.is(term, -0)
+function toReplica(term: Term): ReplicaKey {
+  const replica = readReplica(term)
+  check(replica !== undefined)
+  return replica
 }
 
-function readTag(term: Term): { readonly replica: ReplicaKey; readonly clock: number } | undefined {
-  if (!isTuple(term) || term.length !== 2) return undefined
-  const replica = readReplica(term[0])
-  const clock = term[1]
-  return replica === undefined || !isClock(clock) || clock === 0 ? undefined : { replica, clock }
+function toClock(term: Term): number {
+  check(typeof term === 'number' && Number.isSafeInteger(term) && term >= 0 && !Object.is(term, -0))
+  return term
 }
 
-/** Returns undefined for a key that is nested too deeply. */
-function makeEntry(
-  { replica, clock }: { readonly replica: ReplicaKey; readonly clock: number },
-  tracked: ConstructorParameters<typeof Entry>[2],
-): Entry | undefined {
-  try {
-    return new Entry(replica, clock, tracked)
-  } catch (error) {
-    if (error instanceof TsunagiError) return undefined
-    throw error
-  }
+function toTag(term: Term): { readonly replica: ReplicaKey; readonly clock: number } {
+  const [replica, clock] = elements(term, 2)
+  check(clock !== 0)
+  return { replica: toReplica(replica), clock: toClock(clock) }
 }
 
 const MAP_SET = atom('Elixir.MapSet')
