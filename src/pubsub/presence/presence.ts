@@ -26,7 +26,7 @@ import {
 import { type PresenceEvents, PresenceReports, type PresenceWatch } from './presence-reports.ts'
 import { type Meta, type Present, Views } from './present.ts'
 import { freshVersion, replicaKey } from './replicas.ts'
-import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './tracker.ts'
+import { type PresenceHost, type RefusalCause, Shard, shardNumber, type Tracker } from './tracker.ts'
 
 /**
  * A replicated list of the users on each topic, with metadata. Created by `pubsub.presence`.
@@ -142,12 +142,8 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
     this.#onClose = onClose
     this.#terms = new TermNormalizer(options.anyTerms, host.terms)
     this.#views = new Views(options.terms)
-    this.#reports = new PresenceReports(
-      this as EventEmitter as EventEmitter<PresenceEvents>,
-      options,
-      host,
-      this.#views,
-    )
+    const emitter = this as EventEmitter as EventEmitter<PresenceEvents>
+    this.#reports = new PresenceReports(emitter, options, host, this.#views)
 
     this.#handles = {
       update: (handle, meta) => this.#update(handle, meta),
@@ -200,15 +196,11 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   }
 
   nodes(): PresenceNode[] {
-    const nodes = new Map<string, PresenceNode>()
-    for (const { tracker } of this.#shards) {
-      for (const { name, down } of tracker.replicas) {
-        const existing = nodes.get(name)
-        const synced = this.#shards.every((shard) => shard.tracker.isSynced(name))
-        nodes.set(name, { name, up: !down || existing?.up === true, synced })
-      }
-    }
-    return [...nodes.values()]
+    const replicas = this.#shards.flatMap(({ tracker }) => [...tracker.replicas])
+    const up = new Set(replicas.filter(({ down }) => !down).map(({ name }) => name))
+    const isSynced = (name: string): boolean => this.#shards.every(({ tracker }) => tracker.isSynced(name))
+    const names = new Set(replicas.map(({ name }) => name))
+    return Array.from(names, (name) => ({ name, up: up.has(name), synced: isSynced(name) }))
   }
 
   async ready(options: PresenceReadyOptions = {}): Promise<void> {
@@ -262,26 +254,19 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   }
 
   list(topic: string): Map<string, M[]> {
-    checkTopic(topic)
     const keys = new Map<string, M[]>()
-    for (const entry of this.#shardFor(topic).tracker.state.ofTopic(topic)) {
+    for (const entry of this.#stateOf(topic).ofTopic(topic)) {
       getOrAdd(keys, keyText(entry.key), () => []).push(this.#views.meta(entry) as M)
     }
     return keys
   }
 
   get(topic: string, key: Term): M[] {
-    checkTopic(topic)
-    const entries = this.#shardFor(topic).tracker.state.ofKey(topic, keyId(key))
-    return Array.from(entries, (entry) => this.#views.meta(entry) as M)
+    return Array.from(this.#stateOf(topic).ofKey(topic, keyId(key)), (entry) => this.#views.meta(entry) as M)
   }
 
   present(topic: string): Present<M>[] {
-    checkTopic(topic)
-    return Array.from(
-      this.#shardFor(topic).tracker.state.ofTopic(topic),
-      (entry) => this.#views.present(entry) as Present<M>,
-    )
+    return Array.from(this.#stateOf(topic).ofTopic(topic), (entry) => this.#views.present(entry) as Present<M>)
   }
 
   topics(): string[] {
@@ -349,6 +334,11 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
     return undefined
   }
 
+  /** @throws OptionError */
+  #stateOf(topic: string): Tracker['state'] {
+    return this.#shardFor(checkTopic(topic)).tracker.state
+  }
+
   #shardFor(topic: string): Shard {
     return this.#shards[shardNumber(topic, this.#options.poolSize)] as Shard
   }
@@ -400,7 +390,7 @@ export class Presences {
     for (const presence of [...this.#open.values()]) presence.close()
   }
 
-  #add(options: ReturnType<typeof resolvePresenceOptions>): Presence {
+  #add(options: ResolvedPresenceOptions): Presence {
     const presence = withoutContext(() => new PresenceImpl(options, this.#host, () => this.#open.delete(options.name)))
     this.#open.set(options.name, presence)
     return presence

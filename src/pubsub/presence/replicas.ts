@@ -31,16 +31,12 @@ export type ReplicaPeriods = Pick<ResolvedPresenceOptions, 'broadcastPeriod' | '
  * | down | a message arrives: up. Silent for longer than `permdownPeriod`: removed |
  */
 export class Replicas {
-  readonly #broadcastPeriod: number
-  readonly #downPeriod: number
-  readonly #permdownPeriod: number
+  readonly #periods: ReplicaPeriods
   readonly #replicas = new Map<string, PresenceReplica>()
   #checkedAt: number | undefined
 
-  constructor({ broadcastPeriod, downPeriod, permdownPeriod }: ReplicaPeriods) {
-    this.#broadcastPeriod = broadcastPeriod
-    this.#downPeriod = downPeriod
-    this.#permdownPeriod = permdownPeriod
+  constructor(periods: ReplicaPeriods) {
+    this.#periods = periods
   }
 
   get all(): Iterable<PresenceReplica> {
@@ -72,10 +68,10 @@ export class Replicas {
     const steps: ReplicaStep[] = []
     for (const replica of [...this.#replicas.values()]) {
       const silent = now - replica.lastSeen
-      if (silent > this.#permdownPeriod) {
+      if (silent > this.#periods.permdownPeriod) {
         this.#replicas.delete(replica.name)
         steps.push({ step: 'permdown', replica: replica.key })
-      } else if (silent > this.#downPeriod && !replica.down) {
+      } else if (silent > this.#periods.downPeriod && !replica.down) {
         this.#replicas.set(replica.name, { ...replica, down: true })
         steps.push({ step: 'down', replica: replica.key })
       }
@@ -96,9 +92,9 @@ export class Replicas {
    * This node cannot receive anything while it is suspended, so that time must not count as silence from other nodes.
    */
   #discountSuspension(now: number): void {
-    const suspended = now - (this.#checkedAt ?? now) - this.#broadcastPeriod
+    const suspended = now - (this.#checkedAt ?? now) - this.#periods.broadcastPeriod
     this.#checkedAt = now
-    if (suspended < this.#broadcastPeriod) return
+    if (suspended < this.#periods.broadcastPeriod) return
     for (const replica of this.#replicas.values()) {
       this.#replicas.set(replica.name, { ...replica, lastSeen: Math.min(now, replica.lastSeen + suspended) })
     }

@@ -19,14 +19,10 @@ import {
 import type { ReplicaKey } from './replicas.ts'
 
 /** The local replica's changes since the last heartbeat. */
-class LocalChanges {
-  readonly clouds: MutableClouds = new Map()
-  readonly values: MutableValues = new Map()
+interface LocalChanges {
+  readonly clouds: MutableClouds
+  readonly values: MutableValues
   readonly start: Context
-
-  constructor(start: Context) {
-    this.start = start
-  }
 }
 
 /**
@@ -56,7 +52,7 @@ export class PresenceState {
   constructor(replica: ReplicaKey) {
     this.replica = replica
     this.#context = new Map([[replica, 0]])
-    this.#pending = new LocalChanges(new Map(this.#context))
+    this.#pending = { clouds: new Map(), values: new Map(), start: new Map(this.#context) }
   }
 
   /** The number of entries, including hidden entries from replicas that are down. */
@@ -126,7 +122,7 @@ export class PresenceState {
   /** Returns the local replica's changes since the last call. */
   takeDelta(): Delta {
     const taken = this.peekDelta()
-    this.#pending = new LocalChanges(taken.end)
+    this.#pending = { clouds: new Map(), values: new Map(), start: taken.end }
     return taken
   }
 
@@ -173,7 +169,7 @@ export class PresenceState {
       if (this.#isForeign(replica)) this.#context.set(replica, Math.max(clock, this.#context.get(replica) ?? 0))
     }
     this.#compact()
-    return this.#visibleOnly({ joins, leaves })
+    return { joins: joins.filter(this.#isVisible), leaves: leaves.filter(this.#isVisible) }
   }
 
   /** Shows the entries of a replica that has appeared or returned. */
@@ -245,9 +241,7 @@ export class PresenceState {
     return this.#isForeign(replica) && !this.#hasSeen(replica, clock)
   }
 
-  #isVisible({ replica }: Entry): boolean {
-    return this.#down.size === 0 || !this.#down.has(replica)
-  }
+  readonly #isVisible = ({ replica }: Entry): boolean => this.#down.size === 0 || !this.#down.has(replica)
 
   /** The entries whose tags `remote` has seen, but which it no longer has. */
   #removedBy({ context, clouds, values }: Mergeable): Entry[] {
@@ -276,14 +270,6 @@ export class PresenceState {
       this.#context.set(replica, clock)
       for (const each of cloud) if (each <= clock) cloud.delete(each)
       if (cloud.size === 0) this.#clouds.delete(replica)
-    }
-  }
-
-  #visibleOnly({ joins, leaves }: Diff): Diff {
-    if (this.#down.size === 0) return { joins, leaves }
-    return {
-      joins: joins.filter((entry) => this.#isVisible(entry)),
-      leaves: leaves.filter((entry) => this.#isVisible(entry)),
     }
   }
 }

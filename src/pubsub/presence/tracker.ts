@@ -352,7 +352,6 @@ export interface PresenceHost {
     readonly name: string
     readonly closed: boolean
     nodes(): readonly string[]
-    ready(options: { nodes: number; timeout: number }): Promise<void>
     on(event: 'nodeup', listener: (node: string) => void): unknown
     subscribe(topic: string, options: CallbackOptions): Subscription
     broadcastFrom(from: Subscription, topic: string, message: Term, options: BroadcastOptions): boolean
