@@ -83,18 +83,13 @@ export function checkBroadcast(message: Term): void {
 
 /** The fields of a `Phoenix.Socket.Broadcast`; undefined for other terms. */
 function readFields(message: Term): readonly [topic: Term, event: Term, payload: Term] | undefined {
-  if (message instanceof Map) {
-    // With `atoms: 'strings'`, the keys are also strings.
-    const field = (name: string): Term => message.get(atom(name)) ?? message.get(name)
-    return isStruct(field(STRUCT)) ? [field('topic'), field('event'), field('payload')] : undefined
-  }
   if (typeof message !== 'object' || message === null) return undefined
-  const struct = message as { readonly [STRUCT]?: Term; readonly topic?: Term; event?: Term; payload?: Term }
-  return isStruct(struct[STRUCT]) ? [struct.topic, struct.event, struct.payload] : undefined
-}
-
-function isStruct(name: Term): boolean {
-  return name === BROADCAST || name === BROADCAST.name
+  // With `atoms: 'strings'`, the keys and the module are strings.
+  const field = (name: string): Term =>
+    message instanceof Map ? (message.get(atom(name)) ?? message.get(name)) : Reflect.get(message, name)
+  const module = field(STRUCT)
+  if (module !== BROADCAST && module !== BROADCAST.name) return undefined
+  return [field('topic'), field('event'), field('payload')]
 }
 
 /** Whether a value is one of the {@link JSON_STRUCTS}. */
