@@ -27,14 +27,6 @@ export class JobChildren {
     return this.#counts.get(state) ?? 0
   }
 
-  [Symbol.iterator](): Iterator<[key: string, child: ChildJob]> {
-    return this.#all.entries()
-  }
-
-  get(key: string): ChildJob | undefined {
-    return this.#all.get(key)
-  }
-
   stateOf(key: string): ChildState | undefined {
     return this.#all.get(key)?.[0]
   }
@@ -109,7 +101,7 @@ export type QueueRecord = readonly [meta: Queue['meta'], metrics: Queue['metrics
 export class Queue {
   /** The queue's qualified name, `<prefix>:<name>`. */
   readonly key: string
-  readonly jobs: Map<string, Job>
+  readonly jobs = new Map<string, Job>()
   readonly lists = Object.fromEntries(LIST_NAMES.map((place) => [place, new SortedJobList()])) as Record<
     ListName,
     SortedJobList
@@ -136,10 +128,8 @@ export class Queue {
   /** The due time of a job that became the earliest delayed job while no worker was polling. */
   nextDue: number | undefined
 
-  /** @param jobs restored jobs, which the caller must add to their lists */
-  constructor(key: string, jobs = new Map<string, Job>()) {
+  constructor(key: string) {
     this.key = key
-    this.jobs = jobs
   }
 
   /** Whether the queue holds nothing that distinguishes it from a new one. */

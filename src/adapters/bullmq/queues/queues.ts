@@ -4,11 +4,10 @@ import { EntryChanges, entryKey } from './entries.ts'
 import { eventBytes, type QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
 import { nextJobId } from './job-ids.ts'
-import { JobLog } from './job-log.ts'
-import { isExpired, JobChildren, Queue } from './queue.ts'
+import { isExpired, Queue } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
 import { EVENT_TTL_MS, StoredEvents } from './stored-events.ts'
-import { parseEntries, type StoredQueue } from './stored-queues.ts'
+import { parseEntries } from './stored-queues.ts'
 
 /** The default lock duration, in milliseconds. */
 export const DEFAULT_LOCK_MS = 30_000
@@ -158,55 +157,20 @@ export class Queues {
 
   /** Loads the entries that a previous server stored. */
   *restore(entries: Iterable<readonly [key: string, json: string]>): QueueSteps {
-    for (const [key, stored] of yield* parseEntries(entries)) {
-      const queue = new Queue(key, stored.jobs)
-      this.#queues.set(key, queue)
-      yield* this.#restoreJobs(queue, stored)
-      yield* this.#restoreQueue(queue, stored)
-    }
-  }
-
-  *#restoreJobs(queue: Queue, stored: StoredQueue): QueueSteps {
-    for (const job of queue.jobs.values()) {
-      queue.lists[job.place].add(job)
-      this.#order = Math.max(this.#order, Math.abs(job.order))
-      // Lock deadlines are not stored, so each lock gets its full duration again.
-      if (job.token !== undefined) queue.locks.set(job.id, this.now() + (job.lock ?? DEFAULT_LOCK_MS))
-      yield
-    }
-
-    for (const [id, parts] of stored.logs) {
-      queue.logs.set(id, JobLog.restore(parts))
-      yield
-    }
-
-    for (const [parentId, entries] of stored.children) {
-      const children = new JobChildren()
-      queue.children.set(parentId, children)
-      for (const [key, child] of entries) {
-        children.set(key, child)
+    for (const { queue, eventBatches } of yield* parseEntries(entries)) {
+      this.#queues.set(queue.key, queue)
+      for (const job of queue.jobs.values()) {
+        queue.lists[job.place].add(job)
+        this.#order = Math.max(this.#order, Math.abs(job.order))
+        // Lock deadlines are not stored, so each lock gets its full duration again.
+        if (job.token !== undefined) queue.locks.set(job.id, this.now() + (job.lock ?? DEFAULT_LOCK_MS))
         yield
       }
-    }
-  }
 
-  *#restoreQueue(queue: Queue, stored: StoredQueue): QueueSteps {
-    if (stored.record !== undefined) queue.load(stored.record)
-    if (stored.limiter !== undefined) queue.limiter = stored.limiter
-
-    for (const [id, deduplication] of stored.deduplications) {
-      queue.deduplications.set(id, deduplication)
-      yield
-    }
-
-    for (const [id, scheduler] of stored.schedulers) {
-      queue.schedulers.set(id, scheduler)
-      yield
-    }
-
-    for (const [number, events] of [...stored.eventBatches].sort(([a], [b]) => a - b)) {
-      this.#storedEvents.restore(queue, number, events)
-      yield
+      for (const [number, events] of [...eventBatches].sort(([a], [b]) => a - b)) {
+        this.#storedEvents.restore(queue, number, events)
+        yield
+      }
     }
   }
 }

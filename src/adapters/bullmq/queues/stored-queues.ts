@@ -3,66 +3,64 @@ import { getOrAdd } from '../../../base/maps.ts'
 import { type EntryKind, parseEntryKey } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
-import type { StoredRows } from './job-log.ts'
-import type { ChildJob, Deduplication, Queue, QueueRecord, Scheduler } from './queue.ts'
+import { JobLog, type StoredRows } from './job-log.ts'
+import { type ChildJob, type Deduplication, JobChildren, Queue, type QueueRecord, type Scheduler } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
 
-/** The parsed entries of one queue. */
-export class StoredQueue {
-  /** A job whose data is stored separately has no `data` here. */
-  readonly jobs = new Map<string, Job>()
-  readonly data = new Map<string, string>()
-  readonly active = new Map<string, Partial<Job>>()
+/** A queue that is being restored, and the entries that can only be applied once all others are known. */
+class StoredQueue {
+  /** Its jobs are not in their lists yet. */
+  readonly queue: Queue
+  /** The `data` and `active` entries, which complete a job. */
+  readonly jobFields: [id: string, fields: Partial<Job>][] = []
   readonly logs = new Map<string, StoredRows[]>()
-  /** By the parent's id, then by the child's key. */
-  readonly children = new Map<string, Map<string, ChildJob>>()
-  readonly deduplications = new Map<string, Deduplication>()
-  readonly schedulers = new Map<string, Scheduler>()
   readonly eventBatches = new Map<number, QueueEvent[]>()
-  record: QueueRecord | undefined
-  limiter: Queue['limiter'] | undefined
+
+  constructor(key: string) {
+    this.queue = new Queue(key)
+  }
 
   /** Ignores unknown kinds, which a later version may have written. */
   add(kind: EntryKind, name: string, part: string, value: unknown): void {
-    if (kind === 'job') this.jobs.set((value as Job).id, value as Job)
-    else if (kind === 'data') this.data.set(name, value as string)
-    else if (kind === 'active') this.active.set(name, value as Partial<Job>)
+    const { queue } = this
+    if (kind === 'job') queue.jobs.set((value as Job).id, value as Job)
+    else if (kind === 'data') this.jobFields.push([name, { data: value as string }])
+    else if (kind === 'active') this.jobFields.push([name, value as Partial<Job>])
     else if (kind === 'log') getOrAdd(this.logs, name, () => []).push(value as StoredRows)
-    else if (kind === 'child') getOrAdd(this.children, name, () => new Map()).set(part, value as ChildJob)
-    else if (kind === 'deduplication') this.deduplications.set(name, value as Deduplication)
-    else if (kind === 'scheduler') this.schedulers.set(name, value as Scheduler)
+    else if (kind === 'child') getOrAdd(queue.children, name, () => new JobChildren()).set(part, value as ChildJob)
+    else if (kind === 'deduplication') queue.deduplications.set(name, value as Deduplication)
+    else if (kind === 'scheduler') queue.schedulers.set(name, value as Scheduler)
     else if (kind === 'events') this.eventBatches.set(Number(name), value as QueueEvent[])
-    else if (kind === 'limiter') this.limiter = value as Queue['limiter']
-    else if (kind === 'queue') this.record = value as QueueRecord
+    else if (kind === 'limiter') queue.limiter = value as Queue['limiter']
+    else if (kind === 'queue') queue.load(value as QueueRecord)
   }
 
-  /** Completes each job with its `data` and `active` entries. */
-  *assembleJobs(): QueueSteps {
-    for (const [id, data] of this.data) {
-      const job = this.jobs.get(id)
-      if (job !== undefined) job.data = data
+  /** Completes the jobs and their logs. */
+  *assemble(): QueueSteps {
+    for (const [id, fields] of this.jobFields) {
+      Object.assign(this.queue.jobs.get(id) ?? {}, fields)
       yield
     }
 
-    for (const [id, fields] of this.active) {
-      Object.assign(this.jobs.get(id) ?? {}, fields)
+    for (const [id, parts] of this.logs) {
+      this.queue.logs.set(id, JobLog.restore(parts))
       yield
     }
   }
 }
 
-/** Returns the entries by queue. @param entries keys with their JSON values */
+/** @param entries keys with their JSON values */
 export function* parseEntries(
   entries: Iterable<readonly [key: string, json: string]>,
-): QueueSteps<Map<string, StoredQueue>> {
+): QueueSteps<Iterable<Pick<StoredQueue, 'queue' | 'eventBatches'>>> {
   const queues = new Map<string, StoredQueue>()
   for (const [key, json] of entries) {
     const [kind, queueKey = '', name = '', part = ''] = parseEntryKey(key)
     if (kind === 'server') continue
-    getOrAdd(queues, queueKey, () => new StoredQueue()).add(kind, name, part, JSON.parse(json))
+    getOrAdd(queues, queueKey, () => new StoredQueue(queueKey)).add(kind, name, part, JSON.parse(json))
     yield
   }
 
-  for (const queue of queues.values()) yield* queue.assembleJobs()
-  return queues
+  for (const queue of queues.values()) yield* queue.assemble()
+  return queues.values()
 }
