@@ -14,7 +14,7 @@ import { unchanged } from '../../store/services/reply-wrappers.ts'
 import { ClientMonitor, clientNode } from './clients.ts'
 import { QueueMonitor } from './queue-monitor.ts'
 import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
-import { QueueError, QueueOperation, type RequestContext, type WorkerSettings } from './queues/operation.ts'
+import { QueueError, QueueOperation, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
 import { Queues } from './queues/queues.ts'
 import { type QueueSteps, runInSlices } from './queues/steps.ts'
@@ -206,9 +206,8 @@ export class QueueServer implements ServiceInstance {
       if (reply === 0) return this.#run(client, it)
       if (reply.length > 1) return reply
       const [name, queue, now, args] = it
-      return [
-        withNext(new QueueOperation(this.#queues, this.#queues.get(queue), { now, client }), name, reply[0], args),
-      ]
+      const op = new QueueOperation(this.#queues, this.#queues.get(queue), { now, client })
+      return [withNext(op, name, reply[0], args)]
     })
     return stringifyReplies(replies)
   }
@@ -222,17 +221,11 @@ export class QueueServer implements ServiceInstance {
   #run(client: string, [name, queue, now, args, worker, identity]: QueueRequest): QueueReply {
     // JSON turned `undefined` arguments into `null`, so restore them.
     const given = args.map((arg) => arg ?? undefined)
-    const requestContext: RequestContext = { now, client, worker }
     try {
       const job = identity && this.#queues.get(queue).jobs.get(identity[0])
-      if (!identity || (job && hasIdentity(job, identity)))
-        return [run(this.#queues, queue, name, given, requestContext)]
-      // A deduplication key can outlive its job.
-      if (!job && name === 'removeDeduplicationKey') return [run(this.#queues, queue, name, given, requestContext)]
-
       // If another job has the id, empty queues give each operation's usual answer for a missing job.
-      const queues = job ? new Queues(this.#queues.now) : this.#queues
-      return [run(queues, queue, name, given, requestContext)]
+      const queues = job && !hasIdentity(job, identity) ? new Queues(this.#queues.now) : this.#queues
+      return [run(queues, queue, name, given, { now, client, worker })]
     } catch (error) {
       // Fail only this request, not the rest of the batch.
       if (error instanceof QueueError) return [null, error.message, error.code]
@@ -321,11 +314,11 @@ export class QueueServer implements ServiceInstance {
 
   // --- Client failures ---
 
-  *#clientsWithJobs(): Generator<string, void, undefined> {
+  #clientsWithJobs(): Set<string> {
     const found = new Set<string>()
     for (const { lists } of this.#queues.all)
       for (const { client } of lists.active) if (client !== undefined) found.add(client)
-    yield* found
+    return found
   }
 
   /**
