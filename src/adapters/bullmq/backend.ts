@@ -337,15 +337,8 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     fetchNext: boolean,
   ): ReturnType<IQueueBackend['moveToCompleted']> {
     const result = JSON.stringify(value) ?? 'null'
-    return this.#execute(
-      'finish',
-      job.id ?? '',
-      'completed',
-      result,
-      job.opts.removeOnComplete ?? keep,
-      token,
-      fetchNext,
-    )
+    const kept = job.opts.removeOnComplete ?? keep
+    return this.#execute('finish', job.id ?? '', 'completed', result, kept, token, fetchNext)
   }
 
   moveToFailed<T, R, N extends string>(
@@ -356,17 +349,9 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     fetchNext: boolean,
     fields?: Record<string, unknown>,
   ): ReturnType<IQueueBackend['moveToFailed']> {
+    const result = reason === undefined ? 'null' : reason
     const kept = job.opts.removeOnFail ?? keep
-    return this.#execute(
-      'finish',
-      job.id ?? '',
-      'failed',
-      reason === undefined ? 'null' : reason,
-      kept,
-      token,
-      fetchNext,
-      fields,
-    )
+    return this.#execute('finish', job.id ?? '', 'failed', result, kept, token, fetchNext, fields)
   }
 
   async waitForJob(seconds: number): Promise<Marker | null> {

@@ -70,6 +70,7 @@ const clients = new WeakMap<TsunagiNode, QueueClient>()
 
 /** A process's client for the queue server. All backends on the same node share one client. */
 export class QueueClient {
+  readonly node: TsunagiNode
   readonly names: WorkerNames
   /**
    * Resolves when this node's replica has caught up, and never rejects. A node without a replica does not wait. Neither
@@ -77,7 +78,6 @@ export class QueueClient {
    */
   readonly replicated: Promise<void> = Promise.resolve()
   readonly #id: string
-  readonly #node: TsunagiNode
   readonly #service: ServiceClient
   readonly #options: QueueStoreOptions
   readonly #storeOptions: StoreOptions
@@ -99,7 +99,7 @@ export class QueueClient {
 
   private constructor(node: TsunagiNode, options: QueueStoreOptions) {
     this.#id = clientId(node)
-    this.#node = node
+    this.node = node
     this.#service = node.service(SERVICE_NAME)
     this.#options = options
     const own = withoutUndefined({ directory: options.directory, members: options.members })
@@ -124,17 +124,17 @@ export class QueueClient {
 
   #openStore(): Store {
     const options = { ...this.#storeOptions, [ONLY_FOR_SERVICE]: SERVICE_NAME }
-    if (this.#options.standby !== 'cold' || options.engine?.isEmbedded !== false) return this.#node.store(options)
+    if (this.#options.standby !== 'cold' || options.engine?.isEmbedded !== false) return this.node.store(options)
 
     // The application may have opened the store itself.
-    const open = this.#node.stores().find(({ name }) => name === STORE_NAME)
-    return this.#node.store({ ...options, keep: open?.keep ?? 'none' })
+    const open = this.node.stores().find(({ name }) => name === STORE_NAME)
+    return this.node.store({ ...options, keep: open?.keep ?? 'none' })
   }
 
   #serve(): { service: Service; store: Store } {
     const store = this.#openStore()
     const host: ServerHost = {
-      node: this.#node,
+      node: this.node,
       store,
       isDurable: store.engine !== 'mesh' || store.directory !== undefined,
       workerNodes: (queueKey) => this.names.workerNodes(queueKey),
@@ -150,12 +150,12 @@ export class QueueClient {
    * this process, and only members should serve.
    */
   async #serveUnlessMembersExist(memberScope: PgScope): Promise<void> {
-    await this.#node.discovered().catch(() => {})
-    if (this.#node.closed || memberScope.members('members').length > 0) return
+    await this.node.discovered().catch(() => {})
+    if (this.node.closed || memberScope.members('members').length > 0) return
     const { service, store } = this.#serve()
 
     memberScope.once('join', (_group, [member]) => {
-      const { logger } = this.#node
+      const { logger } = this.node
       const advice = 'Set the same `members` in all processes'
       logger.error(
         { members: member?.node },
@@ -168,9 +168,9 @@ export class QueueClient {
   }
 
   #warnIfMembersMissing(members: readonly string[]): void {
-    const { clock, logger } = this.#node
+    const { clock, logger } = this.node
     clock.after(MISSING_MEMBERS_WARNING_MS, () => {
-      if (this.#service.node !== undefined || this.#node.closed) return
+      if (this.#service.node !== undefined || this.node.closed) return
       const advice = 'Members need stable names: in Kubernetes, use a StatefulSet instead of a Deployment'
       logger.warn(
         { members },
@@ -202,7 +202,7 @@ export class QueueClient {
   }
 
   #submit(name: OperationName, request: string, timeoutMs: number, isWorker: boolean): Promise<QueueReply> {
-    const { clock } = this.#node
+    const { clock } = this.node
     return new Promise((resolve, reject) => {
       const onTimeout = (): void => reject(this.#timeoutError(timeoutMs))
       const timer = timeoutMs === Number.POSITIVE_INFINITY ? undefined : clock.after(timeoutMs, onTimeout)
@@ -216,17 +216,13 @@ export class QueueClient {
   }
 
   #timeoutError(timeoutMs: number): TsunagiError {
-    const missing = this.#node.stores().find(({ name }) => name === STORE_NAME)?.status.missing
+    const missing = this.node.stores().find(({ name }) => name === STORE_NAME)?.status.missing
     const server =
       this.#service.node === undefined
         ? `no reachable process serves them${(this.#service as ServiceClientImpl).describeHolder() ?? ''}`
         : `${this.#service.node} serves them`
     const why = explainStall(timeoutMs) ?? (missing ? `the store ${STORE_NAME} rejects writes: ${missing}` : server)
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
-  }
-
-  get node(): TsunagiNode {
-    return this.#node
   }
 
   /** Explains why a closing worker has given up on its requests. */
@@ -237,7 +233,7 @@ export class QueueClient {
         ? 'their store is available'
         : `a majority of the members (${members.join(', ')}) is running`
     const outcome = 'If it had unfinished jobs, they will run again'
-    this.#node.logger.warn(
+    this.node.logger.warn(
       { queue },
       `a worker of ${queue} is closing without a reply from the queues. ${outcome}. Check that ${check}`,
     )
@@ -246,7 +242,7 @@ export class QueueClient {
   /** Logs why a job has failed, if the cause lies with the queues rather than the job. */
   explainFailure(queue: string, jobId: string | undefined, error: unknown): void {
     const cause = explainSandboxTimeout(errorMessage(error))
-    if (cause !== undefined) this.#node.logger.warn({ queue, jobId }, `job ${jobId} of ${queue} failed: ${cause}`)
+    if (cause !== undefined) this.node.logger.warn({ queue, jobId }, `job ${jobId} of ${queue} failed: ${cause}`)
   }
 
   #sendPending(): void {
