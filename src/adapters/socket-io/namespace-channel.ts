@@ -24,8 +24,6 @@ const MAX_UNSENT_BYTES = 64 * 2 ** 20
 const DISCOVERY_TIMEOUT_MS = 2_000
 /** How long a node that is new on a broker waits for the others to introduce themselves. */
 const ROLL_CALL_WINDOW_MS = 250
-/** These engines buffer messages themselves until they are connected, and flush them when the node leaves. */
-const BUFFERING_ENGINES = ['mesh', 'nats']
 
 export interface ChannelOptions {
   /** The name of the pub/sub. */
@@ -57,8 +55,8 @@ export class NamespaceChannel {
   #link:
     | { readonly node: TsunagiNode; readonly pubsub: PubSubImpl; readonly messages: Subscription; close(): void }
     | undefined
-  /** Messages that wait until the engine can take them. Undefined from then on. */
-  #unsent: Term[] | undefined = []
+  /** Messages that wait for the node to start. From then on, the engine buffers them until it is connected. */
+  readonly #unsent: Term[] = []
   #unsentBytes = 0
   /** JSON messages. One broadcast per batch is much cheaper than one per message. */
   #batch: string[] = []
@@ -82,7 +80,6 @@ export class NamespaceChannel {
       }, noop)
       .then(() => {
         this.connecting = undefined
-        this.#sendUnsent()
       })
 
     this.discovered = opened.then(async ({ pubsub, markReady, needsRollCall }) => {
@@ -145,7 +142,6 @@ export class NamespaceChannel {
 
   sendTo(node: string, topic: string, term: Term): void {
     this.flush()
-    this.#sendUnsent()
     try {
       this.#link?.pubsub.directBroadcast(node, topic, term, INTERNAL_PROTOCOL)
     } catch (error) {
@@ -189,14 +185,8 @@ export class NamespaceChannel {
 
     this.logger = node.logger
     this.#link = { node, pubsub, messages, close }
-    if (BUFFERING_ENGINES.includes(pubsub.engine)) this.#sendUnsent()
+    for (const term of this.#unsent.splice(0)) this.#sendAlone(term)
     return pubsub
-  }
-
-  #sendUnsent(): void {
-    const unsent = this.#unsent ?? []
-    this.#unsent = undefined
-    for (const term of unsent) this.#sendAlone(term)
   }
 
   #sendAlone(term: Term): void {
@@ -208,12 +198,12 @@ export class NamespaceChannel {
   }
 
   #send(term: Term): void {
-    if (this.#unsent !== undefined) {
+    if (this.#link === undefined) {
       const bytes = this.#unsentBytes + estimateBytes(term)
       if (bytes > MAX_UNSENT_BYTES) throw new Error('64 MiB of messages are already waiting for the node to start')
       this.#unsentBytes = bytes
       this.#unsent.push(term)
-    } else if (this.#link?.pubsub.closed === false) {
+    } else if (!this.#link.pubsub.closed) {
       this.#link.pubsub.broadcastFrom(this.#link.messages, this.#options.namespace, term, INTERNAL_PROTOCOL)
     }
   }
