@@ -1,11 +1,11 @@
 import { createRequire } from 'node:module'
 import { callbackify } from 'node:util'
 import type { SessionData, Store as SessionStoreType } from 'express-session'
-import { errorMessage } from '../base/errors.ts'
+import { errorMessage, hasCode } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import { rejectPositionalTtl, withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
-import { deleteKey, noChange, type Store, type StoreEntry, StoreError, type Version } from '../store/index.ts'
+import { deleteKey, noChange, type Store, type StoreEntry, type Version } from '../store/index.ts'
 import { lifetime, remainingMs } from './expiry.ts'
 import { attempt, milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
@@ -346,7 +346,7 @@ async function overwrite(
   try {
     if (known !== undefined) return await write(sessions, key, next, known)
   } catch (error) {
-    if (!isConflict(error)) throw error
+    if (!hasCode(error, 'ERR_VERSION')) throw error
   }
 
   const isExpired = next.lifetimeMs <= 0
@@ -365,11 +365,7 @@ async function replace(sessions: Store, key: string, entry: SessionEntry, next: 
     if (!isUpToDate(entry, next)) await write(sessions, key, next, entry.version)
     return true
   } catch (error) {
-    if (isConflict(error)) return false
+    if (hasCode(error, 'ERR_VERSION')) return false
     throw error
   }
-}
-
-function isConflict(error: unknown): boolean {
-  return error instanceof StoreError && error.code === 'ERR_VERSION'
 }

@@ -1,9 +1,10 @@
+import { hasCode } from '../base/errors.ts'
 import { withNode } from '../base/node-argument.ts'
 import { checkPackage } from '../base/optional-package.ts'
 import { withDefaults } from '../base/options.ts'
 import type { TsunagiNode } from '../index.ts'
 import { internalsOf } from '../node/internals.ts'
-import { StoreError, type StoreOptions } from '../store/index.ts'
+import type { StoreOptions } from '../store/index.ts'
 import { milliseconds, storeKey } from './input.ts'
 import { openStore } from './open-store.ts'
 
@@ -55,7 +56,7 @@ export function createRunCoordinator(
       await store.put(storeKey(run), node.name, { expected: 'absent', ttl })
       return true
     } catch (error) {
-      if (error instanceof StoreError && error.code === 'ERR_VERSION') return false
+      if (hasCode(error, 'ERR_VERSION')) return false
       throw error
     }
   }

@@ -1,6 +1,5 @@
 import { Backoff } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
-import { type ProbeResult, probePort } from '../../base/port-probe.ts'
+import { probePort } from '../../base/port-probe.ts'
 import { pause } from '../../base/wait.ts'
 import type { TsunagiNode } from '../../index.ts'
 
@@ -19,12 +18,6 @@ export function clientId(node: TsunagiNode): string {
 
 export function clientNode(client: string): string {
   return client.slice(0, client.indexOf(' '))
-}
-
-/** Checks whether a client's process still exists. */
-function probeClient(client: string, clock: Clock, signal: AbortSignal): Promise<ProbeResult> {
-  const [node = '', port] = client.split(' ')
-  return probePort(node, Number(port), clock, signal)
 }
 
 /** Detects processes that have exited while they had active jobs. */
@@ -96,12 +89,13 @@ export class ClientMonitor {
    */
   async #hasExited(client: string): Promise<boolean> {
     const { clock } = this.#node
+    const [node = '', port] = client.split(' ')
     const deadline = clock.now() + RECONNECT_TIMEOUT_MS
     const backoff = new Backoff(PROBE_BACKOFF_MS)
     let hasAccepted = false
 
     do {
-      const result = await probeClient(client, clock, this.#signal)
+      const result = await probePort(node, Number(port), clock, this.#signal)
       if (result === 'refused') return true
       hasAccepted ||= result === 'accepted'
 

@@ -48,10 +48,6 @@ export class SocketHistories {
     this.#period++
   }
 
-  get isEmpty(): boolean {
-    return this.#bySid.size === 0
-  }
-
   has(sid: string): boolean {
     return this.#bySid.has(sid)
   }

@@ -1,6 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import type { Namespace, Server } from 'socket.io'
-import { systemClock } from '../../base/clock.ts'
+import { every, systemClock } from '../../base/clock.ts'
 import { type Audience, MessageType, PARENT_EVENT, STANDBY } from './messages.ts'
 import { Participant, type ServerSetup } from './participant.ts'
 
@@ -63,7 +63,11 @@ export class Standbys {
     standby.role = 'standby'
     this.#running.set(namespace, standby)
     standby.publish(MessageType.INITIAL_HEARTBEAT)
-    this.#scheduleHeartbeat(standby)
+    const heartbeat = every(this.#setup.heartbeatInterval, systemClock, () => {
+      if (this.#isNeeded(standby)) return standby.publish(MessageType.HEARTBEAT)
+      heartbeat.cancel()
+      this.#stop(standby)
+    })
   }
 
   /**
@@ -88,14 +92,6 @@ export class Standbys {
     for (const uid of new Set([...servers.slice(0, 1), ...servers.slice(-1)])) {
       if (!nodes.includes(this.#main.peers.get(uid)?.node)) this.#main.sendTo(uid, STANDBY, namespace)
     }
-  }
-
-  #scheduleHeartbeat(standby: Participant): void {
-    systemClock.after(this.#setup.heartbeatInterval, () => {
-      if (!this.#isNeeded(standby)) return this.#stop(standby)
-      standby.publish(MessageType.HEARTBEAT)
-      this.#scheduleHeartbeat(standby)
-    })
   }
 
   #isNeeded({ namespace, peers, recovery, role }: Participant): boolean {
