@@ -3,12 +3,23 @@ import { type QueueCounts, queueCounters } from '../../base/queue-counts.ts'
 import type { Queue } from './queues/queue.ts'
 import type { Queues } from './queues/queues.ts'
 
-const NO_WORKER = 'queue-without-worker'
-const IDLE_WORKERS = 'queue-with-idle-workers'
-const PAUSED_WORKERS = 'queue-with-paused-workers'
 const FAILING_JOBS = 'failing-queue'
 const BACKLOG = 'queue-backlog'
-const KINDS = [NO_WORKER, IDLE_WORKERS, PAUSED_WORKERS, FAILING_JOBS, BACKLOG]
+
+/** The conditions that explain why jobs are waiting. A queue has at most one of them. */
+const WAITING = {
+  'queue-without-worker': ['has no worker', 'Start a Worker with the same queue name and prefix, or pause the queue.'],
+  'queue-with-idle-workers': [
+    'has workers that take no jobs',
+    'Check that its workers are running, or pause the queue.',
+  ],
+  'queue-with-paused-workers': ['has only paused workers', 'Its jobs wait until a worker is resumed or started.'],
+  [BACKLOG]: [
+    'has a growing backlog',
+    'Its workers are busy. Check for a job that hangs, add workers, or raise their `concurrency`.',
+  ],
+} satisfies Record<string, [what: string, advice: string]>
+const KINDS = [FAILING_JOBS, ...Object.keys(WAITING)]
 
 /** How long jobs may go unattended, which leaves time to restart a queue's only worker. */
 const UNATTENDED_DELAY_MS = 24_000
@@ -94,41 +105,28 @@ export class QueueMonitor {
     const { base, peak } = before?.backlog ?? { base: waitingCount, peak: waitingCount }
     const isGrowing = waitingCount > base && waitingCount >= DRAINING_SHARE * peak
     const kind = this.#explainWaiting(queue, before, isGrowing)
-    const others = [NO_WORKER, IDLE_WORKERS, PAUSED_WORKERS, BACKLOG].filter((it) => it !== kind)
+    const others = Object.keys(WAITING).filter((it) => it !== kind)
     this.#clear(key, others)
 
     const reason = `${waitingCount.toLocaleString('en')} ${waitingCount === 1 ? 'job is' : 'jobs are'} waiting`
-    if (kind === NO_WORKER) {
-      const advice = 'Start a Worker with the same queue name and prefix, or pause the queue.'
-      this.#raise(queue, kind, 'has no worker', { reason, advice, after: UNATTENDED_DELAY_MS })
-    } else if (kind === IDLE_WORKERS) {
-      const advice = 'Check that its workers are running, or pause the queue.'
-      this.#raise(queue, kind, 'has workers that take no jobs', { reason, advice, after: UNATTENDED_DELAY_MS })
-    } else if (kind === PAUSED_WORKERS) {
-      const advice = 'Its jobs wait until a worker is resumed or started.'
-      this.#raise(queue, kind, 'has only paused workers', {
-        reason,
-        advice,
-        after: UNATTENDED_DELAY_MS,
-      })
-    } else if (kind === BACKLOG) {
-      const advice = 'Its workers are busy. Check for a job that hangs, add workers, or raise their `concurrency`.'
-      this.#raise(queue, kind, 'has a growing backlog', { reason, advice, after: TREND_DELAY_MS })
+    if (kind !== undefined) {
+      const [what, advice] = WAITING[kind]
+      this.#raise(queue, kind, what, { reason, advice, after: kind === BACKLOG ? TREND_DELAY_MS : UNATTENDED_DELAY_MS })
     }
     return isGrowing ? { base, peak: Math.max(peak, waitingCount) } : { base: waitingCount, peak: waitingCount }
   }
 
   /** Returns the kind of condition that explains why jobs are waiting, or undefined if that is expected. */
-  #explainWaiting(queue: Queue, before: Sample | undefined, isGrowing: boolean): string | undefined {
+  #explainWaiting(queue: Queue, before: Sample | undefined, isGrowing: boolean): keyof typeof WAITING | undefined {
     const { activity, isPaused, key, limiter, lists, waitingCount } = queue
     if (waitingCount === 0 || isPaused) return undefined
     const workers = this.#host.workerNodes(key).length
-    if (workers === 0) return NO_WORKER
-    if (this.#host.countPausedWorkers(key) >= workers) return PAUSED_WORKERS
+    if (workers === 0) return 'queue-without-worker'
+    if (this.#host.countPausedWorkers(key) >= workers) return 'queue-with-paused-workers'
     // The server does not keep a worker's limit, so any open rate limit window may be what holds the jobs back.
     if (limiter.until > this.#queues.now()) return undefined
     if (lists.active.size > 0) return isGrowing ? BACKLOG : undefined
-    return queue.isOpen && activity.started === (before?.started ?? 0) ? IDLE_WORKERS : undefined
+    return queue.isOpen && activity.started === (before?.started ?? 0) ? 'queue-with-idle-workers' : undefined
   }
 
   #raise(
