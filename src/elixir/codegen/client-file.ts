@@ -24,6 +24,7 @@ import {
   type Shape,
   type Signature,
   TERM,
+  usedVariables,
 } from './shape.ts'
 import { printInterfaceBody, printType, type TypeContext } from './type-printer.ts'
 
@@ -60,10 +61,6 @@ function usedDeclarations(apis: readonly ModuleApi[]): Declaration[] {
     for (const shape of [...[...functions.values()].flat().flatMap(signatureShapes), ...schemas]) visit(shape)
   }
   return ordered
-}
-
-function usedVariables(shapes: readonly Shape[]): string[] {
-  return [...new Set(shapes.flatMap(descendants).flatMap((shape) => (shape.kind === 'variable' ? [shape.name] : [])))]
 }
 
 /** The docs up to their examples, which are IEx sessions. */

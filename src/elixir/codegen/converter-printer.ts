@@ -18,6 +18,11 @@ export function call(name: string, args: readonly Code[]): Code {
   return args.length === 1 ? [`t.${name}(`, args, ')'] : group(`t.${name}(`, args, ')')
 }
 
+function printNames(fields: readonly Field[]): Code {
+  const names = fields.map(({ name }) => quote(name))
+  return group('[', names, ']')
+}
+
 export function printConverter(shape: Shape, context: ConverterContext): Code {
   const printAll = (shapes: readonly Shape[]): Code[] => shapes.map((item) => printConverter(item, context))
   const printFields = (fields: readonly Field[]): Code =>
@@ -46,14 +51,7 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
       return context.defined.has(shape.target) ? code : ['t.lazy(() => ', code, ')']
     }
     case 'amended':
-      return call('unchecked', [
-        ...printAll(shape.items),
-        group(
-          '[',
-          shape.changes.map(({ name }) => quote(name)),
-          ']',
-        ),
-      ])
+      return call('unchecked', [...printAll(shape.items), printNames(shape.changes)])
     case 'params':
       return call('params', printAll(shape.items.slice(0, 1)))
     case 'union':
@@ -66,8 +64,8 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
         printFields(shape.fields),
         ...printAll(shape.rest === undefined ? [] : [shape.rest]),
       ])
-      const keys = shape.fields.filter((field) => !field.isOptional).map((field) => quote(field.name))
-      return keys.length === 0 || shape.kind === 'keyword' ? code : call('required', [code, group('[', keys, ']')])
+      const required = shape.kind === 'keyword' ? [] : shape.fields.filter((field) => !field.isOptional)
+      return required.length === 0 ? code : call('required', [code, printNames(required)])
     }
     case 'struct': {
       const redacted = shape.fields.filter((field) => field.isRedacted).map((field) => quote(field.name))

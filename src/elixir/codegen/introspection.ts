@@ -1,9 +1,10 @@
 // Reads specs, types, docs and Ecto schemas from a node, using only functions that Elixir, OTP and Ecto provide.
-import { hasCode } from '../../base/errors.ts'
+
 import { getOrAdd } from '../../base/maps.ts'
 import { mapGet } from '../../erlang/term/equal.ts'
 import { atom, charlist, isTuple, type Term } from '../../erlang/term/index.ts'
 import { isList, isMapLike } from '../../erlang/term/term.ts'
+import { callIfDefined } from '../client/record-meta.ts'
 import { atomFields, field } from '../client/terms.ts'
 import {
   type AbstractForm,
@@ -80,20 +81,18 @@ export class Introspection {
 
   /** The clauses of each spec by `name/arity`, or undefined if the module has no debug information. */
   specs(module: string): Promise<Map<string, ClauseForm[]> | undefined> {
-    return getOrAdd(this.#specs, module, () => this.#readSpecs(module))
-  }
-
-  async #readSpecs(module: string): Promise<Map<string, ClauseForm[]> | undefined> {
-    const found = await this.#attributes(module, 'fetch_specs', ['spec'])
-    if (found === undefined) return undefined
-    // Erlang also allows `-spec module:name(...)`.
-    return new Map(
-      found.map(([, spec]) => {
-        const [id, clauses] = items(spec)
-        const [name, arity] = items(id).slice(-2)
-        return [`${text(name)}/${arity}`, items(clauses).map((clause) => parseClause(clause, module))]
-      }),
-    )
+    return getOrAdd(this.#specs, module, async () => {
+      const found = await this.#attributes(module, 'fetch_specs', ['spec'])
+      if (found === undefined) return undefined
+      // Erlang also allows `-spec module:name(...)`.
+      return new Map(
+        found.map(([, spec]) => {
+          const [id, clauses] = items(spec)
+          const [name, arity] = items(id).slice(-2)
+          return [`${text(name)}/${arity}`, items(clauses).map((clause) => parseClause(clause, module))]
+        }),
+      )
+    })
   }
 
   async type(module: string, name: string, arity: number): Promise<TypeDefinition | undefined> {
@@ -155,6 +154,11 @@ export class Introspection {
   /** Calls Ecto's `__schema__` reflection. */
   schema(module: string, ...args: readonly string[]): Promise<Term> {
     return this.#ask(module, '__schema__', args)
+  }
+
+  /** One of a schema's lists of names, such as `fields` or `primary_key`. */
+  async schemaNames(module: string, list: string): Promise<string[]> {
+    return items(await this.schema(module, list)).map(text)
   }
 
   /** The fields of a schema that Ecto fills in on insert, such as timestamps. */
@@ -248,13 +252,7 @@ export class Introspection {
 
   /** Calls a function with atoms as arguments. Resolves to undefined if the function does not exist. */
   #ask(module: string, name: string, args: readonly string[]): Promise<Term> {
-    return getOrAdd(this.#replies, JSON.stringify([module, name, args]), async () => {
-      try {
-        return await this.#call(module, name, args.map(atom))
-      } catch (error) {
-        if (hasCode(error, 'ERR_RPC_UNDEF')) return undefined
-        throw error
-      }
-    })
+    const ask = (): Promise<Term> => callIfDefined(this.#call, module, name, args.map(atom))
+    return getOrAdd(this.#replies, JSON.stringify([module, name, args]), ask)
   }
 }

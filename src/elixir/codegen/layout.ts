@@ -25,8 +25,9 @@ export function block(items: readonly Code[], separator: ',' | ';'): Code {
   return items.length === 0 ? '{}' : { open: '{', items, close: '}', separator, isAlwaysBroken: true }
 }
 
+/** A union, or its only member. */
 export function alternatives(items: readonly Code[]): Code {
-  return { open: '', items, close: '', separator: '|' }
+  return items.length === 1 ? items : { open: '', items, close: '', separator: '|' }
 }
 
 const isGroup = (code: Code): code is Group => typeof code === 'object' && 'items' in code

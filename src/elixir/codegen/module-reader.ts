@@ -15,7 +15,6 @@ import { readRedactedFields } from './schemas.ts'
 import {
   type ClauseShapes,
   compareText,
-  descendants,
   type GeneratorOptions,
   isScalar,
   type ModuleApi,
@@ -23,6 +22,7 @@ import {
   type Shape,
   type Signature,
   TERM,
+  usedVariables,
 } from './shape.ts'
 import { guardScope, isAny, keepVariables, TypeReader } from './type-reader.ts'
 
@@ -43,8 +43,7 @@ export async function readModules(
 ): Promise<ModuleApi[]> {
   const introspection = new Introspection(call)
   const types = new ValueTypes(introspection, new TypeReader(introspection, options))
-  const apis: ModuleApi[] = []
-  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, types))
+  const apis = await mapInOrder([...new Set(modules)].sort(), (module) => readModule(module, types))
   if (!options.checkSpecs) return apis
   // This reads further types, so it comes last, where it cannot affect the client.
   return await mapInOrder(apis, async (api) => ({
@@ -162,13 +161,10 @@ async function readSignatures(
 /** A variable becomes a type parameter if it relates the result to an argument. Otherwise it means `term()`. */
 async function readClause(clause: ClauseForm, types: TypeReader): Promise<ClauseShapes> {
   const scope = guardScope(new Map([...clause.guards].filter(([, form]) => !isAny(form))))
-  const shapes: Shape[] = []
-  for (const form of clause.parameters) shapes.push(await types.read(form, scope))
+  const shapes = await mapInOrder(clause.parameters, (form) => types.read(form, scope))
   const result = await types.read(clause.result, scope)
 
-  const variables = (of: readonly Shape[]): string[] =>
-    of.flatMap(descendants).flatMap((shape) => (shape.kind === 'variable' ? [shape.name] : []))
-  const shared = variables(shapes).filter((name) => variables([result]).includes(name))
+  const shared = usedVariables(shapes).filter((name) => usedVariables([result]).includes(name))
   return { shapes: shapes.map((shape) => keepVariables(shape, shared)), result: keepVariables(result, shared) }
 }
 

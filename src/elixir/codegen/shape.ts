@@ -190,6 +190,11 @@ export function descendants(shape: Shape): Shape[] {
   return [shape, ...children(shape).flatMap(descendants)]
 }
 
+/** The names of the type variables in some shapes, in the order of their first use. */
+export function usedVariables(shapes: readonly Shape[]): string[] {
+  return [...new Set(shapes.flatMap(descendants).flatMap((shape) => (shape.kind === 'variable' ? [shape.name] : [])))]
+}
+
 /** Orders by code unit, which does not depend on the locale. */
 export function compareText(a: string, b: string): number {
   return a < b ? -1 : Number(a > b)

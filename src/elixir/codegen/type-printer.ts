@@ -62,8 +62,7 @@ export function printAtom({ atom, isAbsent }: Extract<Shape, { kind: 'literal' }
 }
 
 export function printType(shape: Shape, context: TypeContext): Code {
-  const members = printMembers(shape, context)
-  return members.length === 1 ? members : alternatives(members)
+  return alternatives(printMembers(shape, context))
 }
 
 /**
@@ -216,9 +215,7 @@ function printUnion(items: readonly Shape[], context: TypeContext): Code[] {
   if (!isResult) return items.flatMap((item) => printAlternatives(item, context))
 
   context.imports.add('Result')
-  const args = [contents('ok'), contents('error')]
-    .map(simplify)
-    .map((codes) => (codes.length === 1 ? codes : alternatives(codes)))
+  const args = [contents('ok'), contents('error')].map(simplify).map(alternatives)
   const others = items.filter((item) => item.kind !== 'ok' && item.kind !== 'error')
   return [group('Result<', args, '>'), ...others.flatMap((item) => printAlternatives(item, context))]
 }
@@ -235,7 +232,7 @@ function printFields(shape: ObjectShape, context: TypeContext): Code[] {
     if (isOptional && shape.kind !== 'struct' && context.position !== 'result' && !hasUndefined) codes.push('undefined')
     const name = names[i] as string
     const hasAlias = isOptional && context.position === 'argument' && !names.includes(propertyAlias(name))
-    const type = [isOptional ? '?: ' : ': ', codes.length === 1 ? codes : alternatives(codes)]
+    const type = [isOptional ? '?: ' : ': ', alternatives(codes)]
     const others = aliases.flatMap(([alias, declared]) => (isOptional && declared === name ? [alias] : []))
     return [name, ...(hasAlias ? [propertyAlias(name)] : []), ...others].map((it) => [propertyKey(it), type])
   })

@@ -1,6 +1,8 @@
 // Turns the forms of typespecs into shapes, and reads the named types that they use.
+
 import { moduleAlias } from '../client/names.ts'
 import { type AbstractForm, isBigInteger, RECORD_TYPE_NAME } from './forms.ts'
+import { mapInOrder } from './inference/values.ts'
 import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
 import { type DeclaredField, keepMapKeys, readSchemaFields } from './schemas.ts'
@@ -102,13 +104,11 @@ export class TypeReader {
   async schema(module: string): Promise<Shape | undefined> {
     if (!(await this.#introspection.isSchema(module))) return undefined
 
-    const { text: doc } = await this.#introspection.docs(module)
-    const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => {
+    return await this.#declareStruct(module, async () => {
       const declared = await this.#declaredFields(module)
       const fields = await readSchemaFields(this.#introspection, module, declared, (it) => this.#named(it, 't', []))
       return keepMapKeys({ kind: 'struct', module, fields })
     })
-    return { kind: 'reference', target, items: [] }
   }
 
   /** The type of `%Module{}`. Its fields are unknown unless the module is a schema or has a `@type t`. */
@@ -122,13 +122,13 @@ export class TypeReader {
     const names = await this.#introspection.structFields(module)
     if (names?.includes('__exception__')) return scalar('exception')
     if (names === undefined || (await this.#introspection.type(module, 't', 0))) return TERM
+    const fields = names.map((name) => ({ name, shape: TERM, isOptional: false }))
+    return await this.#declareStruct(module, async () => ({ kind: 'struct', module, fields }))
+  }
+
+  async #declareStruct(module: string, readShape: () => Promise<Shape>): Promise<Shape> {
     const { text: doc } = await this.#introspection.docs(module)
-    const shape: Shape = {
-      kind: 'struct',
-      module,
-      fields: names.map((name) => ({ name, shape: TERM, isOptional: false })),
-    }
-    const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => shape)
+    const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, readShape)
     return { kind: 'reference', target, items: [] }
   }
 
@@ -161,10 +161,8 @@ export class TypeReader {
     return false
   }
 
-  async #readAll(forms: readonly AbstractForm[], scope: Scope): Promise<Shape[]> {
-    const shapes: Shape[] = []
-    for (const form of forms) shapes.push(await this.read(form, scope))
-    return shapes
+  #readAll(forms: readonly AbstractForm[], scope: Scope): Promise<Shape[]> {
+    return mapInOrder(forms, (form) => this.read(form, scope))
   }
 
   async #builtin(name: string, args: readonly AbstractForm[] | undefined, scope: Scope): Promise<Shape> {
@@ -316,9 +314,7 @@ export class TypeReader {
 
     const alternatives = builtinArgs(form, 'union')
     if (alternatives === undefined) return [{ form, scope }]
-    const members: ScopedForm[] = []
-    for (const alternative of alternatives) members.push(...(await this.#members(alternative, scope, expanding)))
-    return members
+    return (await mapInOrder(alternatives, (it) => this.#members(it, scope, expanding))).flat()
   }
 }
 

@@ -1,5 +1,5 @@
 // Rules for `Ecto.Changeset` and repos, whose specs do not say which schema a result has.
-import { items, text } from '../forms.ts'
+import { text } from '../forms.ts'
 import { preloadedFields, rowOf, sourceSchema } from './queries.ts'
 import { applied, changed, changesetOf, type Draft, draftsIn, pairsIn, written } from './records.ts'
 import type { ValueTypes } from './value-types.ts'
@@ -155,7 +155,7 @@ async function demandKeys(
   const { introspection } = types
   const pairs =
     name === 'get'
-      ? items(await introspection.schema(schema, 'primary_key')).map((key) => [atoms(text(key)), keys])
+      ? (await introspection.schemaNames(schema, 'primary_key')).map((key) => [atoms(key), keys])
       : (only('list', keys)?.items ?? []).map((pair) => only('tuple', pair)?.items ?? [])
 
   for (const [key, value] of pairs) {

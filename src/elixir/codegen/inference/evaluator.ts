@@ -67,6 +67,9 @@ function mayCallModule({ isBare, args: [subject = OTHER] }: Expression, value: V
   })
 }
 
+/** The subject of clauses that have one pattern each. Each variant gets its own tuple, so that it is matched separately. */
+const asSubject = (value: Value): Value => value.flatMap((it) => tupleOf([it]))
+
 interface Outcome {
   readonly value: Value
   readonly path: Path
@@ -254,12 +257,7 @@ export class Evaluator {
       subject.form === 'variable' ? this.uses.test(path.get(subject.name)) : await this.#evaluate(subject, path)
     const holder = subject.form === '=' ? subject.args[0] : subject
     const variable = holder?.form === 'variable' && holder.name !== '_' ? holder.name : undefined
-    return await this.#clauses(
-      clauses,
-      value.flatMap((it) => tupleOf([it])),
-      path,
-      variable,
-    )
+    return await this.#clauses(clauses, asSubject(value), path, variable)
   }
 
   async #cond(clauses: readonly Clause[], path: Path): Promise<Value> {
@@ -292,13 +290,7 @@ export class Evaluator {
     const failed = path.fork()
     const missed = converge(failed, mismatches)
     const handlers = blockOf(code, 'else')
-    const value = handlers
-      ? await this.#clauses(
-          arms(handlers),
-          missed.flatMap((it) => tupleOf([it])),
-          failed,
-        )
-      : missed
+    const value = handlers ? await this.#clauses(arms(handlers), asSubject(missed), failed) : missed
     return converge(path, [success, { value, path: failed }])
   }
 

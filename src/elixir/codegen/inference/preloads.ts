@@ -2,7 +2,7 @@
 // can select anything, and a function can return anything. Preloads that the code does not spell out, such as an
 // argument, are nearly always names, so they keep the association's type. `distrustComputed` covers the exception.
 import { field } from '../../client/terms.ts'
-import { items, text } from '../forms.ts'
+import { text } from '../forms.ts'
 import type { Introspection } from '../introspection.ts'
 import { isScalar } from '../shape.ts'
 import { mergeFields } from './records.ts'
@@ -49,8 +49,8 @@ async function preloadable(
   outer: readonly string[] = [],
 ): Promise<string[]> {
   if (outer.includes(module)) return []
-  const names = items(await introspection.schema(module, 'associations')).map(text)
-  for (const embed of items(await introspection.schema(module, 'embeds')).map(text)) {
+  const names = await introspection.schemaNames(module, 'associations')
+  for (const embed of await introspection.schemaNames(module, 'embeds')) {
     const related = text(field(await introspection.schema(module, 'embed', embed), 'related'))
     if ((await preloadable(related, introspection, [...outer, module])).length > 0) names.push(embed)
   }

@@ -37,6 +37,7 @@ export function toValue(shape: Shape, depth = 0): Value {
     case 'literal':
       return atoms(shape.atom)
     case 'union':
+    case 'amended':
       return join(...inner())
     case 'list':
       return listOf(join(...inner()))
@@ -50,8 +51,6 @@ export function toValue(shape: Shape, depth = 0): Value {
     case 'map':
     case 'object':
       return shape.kind === 'object' && shape.rest === undefined ? [{ kind: 'leaf', shape }] : UNKNOWN
-    case 'amended':
-      return join(...inner())
     case 'reference': {
       const { shape: body = TERM, variables } = shape.target
       if (body.kind === 'struct') return structOf(body.module)
