@@ -37,13 +37,10 @@ export class FieldConverter {
     this.isClosed = fields !== undefined && rest === undefined
   }
 
-  /** Whether each field that has a declared type matches it. */
-  matches(fields: ReadonlyMap<string, Term>): boolean {
-    return [...this.#types].every(([key, type]) => !fields.has(key) || type.matches(fields.get(key)))
-  }
-
-  tolerates(fields: ReadonlyMap<string, Term>): boolean {
-    return [...this.#types].every(([key, type]) => !fields.has(key) || canDecode(type, fields.get(key)))
+  /** Whether a term is a map with atom keys, and each of its fields that has a declared type passes a test. */
+  every(term: Term, test: (type: Type, field: Term) => boolean): boolean {
+    const fields = isBareMap(term) ? atomFields(term) : undefined
+    return fields !== undefined && [...this.#types].every(([key, it]) => !fields.has(key) || test(it, fields.get(key)))
   }
 
   parts(fields: ReadonlyMap<string, Term>): Part[] {
@@ -111,14 +108,8 @@ export function object(fields?: Fields, rest?: Type): Type {
   const type: Type = defineType<object, Term>({
     expected: 'an object',
     accepts: isPlainObject,
-    matches(term) {
-      const received = isBareMap(term) ? atomFields(term) : undefined
-      return received !== undefined && converter.matches(received)
-    },
-    tolerates(term) {
-      const received = isBareMap(term) ? atomFields(term) : undefined
-      return received !== undefined && converter.tolerates(received)
-    },
+    matches: (term) => converter.every(term, (it, field) => it.matches(field)),
+    tolerates: (term) => converter.every(term, canDecode),
     parts(term) {
       // A struct fits a type such as `%{id: integer}`, and is converted by its form.
       const lacksFields = Object.keys(fields ?? {}).length > 0 && NOT_OBJECTS.test(structModule(term) ?? '')

@@ -75,17 +75,12 @@ export interface Encoding {
 }
 
 /** A type with a narrower value and term. `encode` and `decode` only see what passed `accepts` and `matches`. */
-export function defineType<Value, Form extends Term>(type: {
-  readonly expected: string
-  accepts(value: unknown): boolean
-  matches(term: Term): boolean
-  tolerates?(term: Term): boolean
-  fits?(term: Term): boolean
-  parts?(term: Term): readonly Part[] | undefined
-  encode(value: Value, encoding: Encoding, original: Term): Term
-  decode(term: Form, decode: Decode): unknown
-  fields?(): Fields | undefined
-}): Type {
+export function defineType<Value, Form extends Term>(
+  type: Omit<Type, 'encode' | 'decode'> & {
+    encode(value: Value, encoding: Encoding, original: Term): Term
+    decode(term: Form, decode: Decode): unknown
+  },
+): Type {
   return type
 }
 

@@ -86,7 +86,8 @@ function variant(name: 'ok' | 'error', property: 'value' | 'error', items: reado
   const isOk = name === 'ok'
   const content = items.length === 1 ? (items[0] as Type) : tuple(...items)
   const unwrap = (received: Term): Term => {
-    if (!isTuple(received) || received[0] !== tag || received.length !== items.length + 1) return undefined
+    if (items.length === 0 || !isTuple(received) || received[0] !== tag || received.length !== items.length + 1)
+      return undefined
     return items.length === 1 ? present(received[1]) : toTuple(...Array.from(received).slice(1))
   }
 
@@ -103,11 +104,11 @@ function variant(name: 'ok' | 'error', property: 'value' | 'error', items: reado
       return inner !== undefined && content.matches(inner)
     },
     tolerates(received) {
-      const inner = items.length === 0 ? undefined : unwrap(received)
+      const inner = unwrap(received)
       return inner !== undefined && canDecode(content, inner)
     },
     parts(received) {
-      const inner = items.length === 0 ? undefined : unwrap(received)
+      const inner = unwrap(received)
       return inner === undefined ? undefined : [[`.${property}`, inner, content]]
     },
     encode(value, encoding, original) {
