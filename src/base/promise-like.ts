@@ -5,7 +5,8 @@ export function isPromiseLike<T>(value: T | PromiseLike<T>): value is PromiseLik
 
 /**
  * Runs a function and calls `completed` once it has returned, or its promise has settled. `failure` contains the error,
- * if any.
+ * if any. Any other thenable is returned as a promise, because it may do its work again on every `then`, as a query
+ * builder does.
  */
 export function onCompletion<T>(run: () => T, completed: (failure?: { readonly error: unknown }) => void): T {
   let result: T
@@ -15,13 +16,17 @@ export function onCompletion<T>(run: () => T, completed: (failure?: { readonly e
     completed({ error })
     throw error
   }
-  if (!isPromiseLike(result)) completed()
-  else
-    result.then(
-      () => completed(),
-      (error: unknown) => completed({ error }),
-    )
-  return result
+  if (!isPromiseLike(result)) {
+    completed()
+    return result
+  }
+
+  const promise = Promise.resolve(result)
+  promise.then(
+    () => completed(),
+    (error: unknown) => completed({ error }),
+  )
+  return promise as T
 }
 
 /** Attaches a rejection handler to a user callback's result, in case it is a promise that is never awaited. */

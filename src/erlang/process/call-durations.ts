@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { type Latencies, LatencyHistogram } from '../../base/latency-histogram.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { isPromiseLike } from '../../base/promise-like.ts'
+import { onCompletion } from '../../base/promise-like.ts'
 
 /** The upper bounds of the buckets. Metrics depend on these values. */
 export const DURATION_BOUNDS_MS = [0.5, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000]
@@ -62,29 +62,9 @@ export class CallDurations {
   /** Runs a call's handler, and records the call when its result has settled. */
   run<T>(kind: CallKind, name: string, handle: () => T): T {
     const startedAt = this.clock.now()
-    let result: T
-    try {
-      result = handle()
-    } catch (error) {
-      this.#recordSince(startedAt, kind, name, { error })
-      throw error
-    }
-    if (!isPromiseLike(result)) {
-      this.#recordSince(startedAt, kind, name)
-      return result
-    }
-
-    // A thenable, such as a query builder, may do its work again on every `then`.
-    const promise = Promise.resolve(result)
-    promise.then(
-      () => this.#recordSince(startedAt, kind, name),
-      (error: unknown) => this.#recordSince(startedAt, kind, name, { error }),
+    return onCompletion(handle, (failure) =>
+      this.record(kind, this.clock.now() - startedAt, resultLabel(failure), name),
     )
-    return promise as T
-  }
-
-  #recordSince(startedAt: number, kind: CallKind, name: string, failure?: Failure): void {
-    this.record(kind, this.clock.now() - startedAt, resultLabel(failure), name)
   }
 
   report(): (Latencies & { readonly kind: CallKind; readonly result: string })[] {

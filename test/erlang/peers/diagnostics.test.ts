@@ -101,6 +101,19 @@ describe('diagnostics channels', () => {
     ])
   })
 
+  it("run a handler's thenable only once, as a query builder needs", async () => {
+    using _channels = recordChannels('tsunagi:serve:ok')
+    let runs = 0
+    // biome-ignore lint/suspicious/noThenProperty: a query builder runs its query on every `then`.
+    const query = { then: (resolve: (rows: number) => void) => resolve(++runs) } as unknown as PromiseLike<number>
+    b.expose('orders', { insert: () => query })
+    const server = await b.start({ handleCall: () => query })
+
+    expect(await a.rpc(b.name, 'orders', 'insert')).toBe(1)
+    expect(await a.call(server.pid, 'insert')).toBe(2)
+    expect(runs).toBe(2)
+  })
+
   it('report crashed processes', async () => {
     using channels = recordChannels('tsunagi:process:crash')
     const pid = a.spawn(() => {
