@@ -20,7 +20,7 @@ import { handleMonitor } from './monitors.ts'
 import type { ProcessEntry } from './peer.ts'
 import { PeerSignals } from './peer-signals.ts'
 import type { ProcessBody, SpawnOptions } from './process.ts'
-import { type ProcessInfo, type ProcessSurvey, type SurveyOptions, survey } from './process-info.ts'
+import type { ProcessInfo, ProcessSurvey, SurveyOptions } from './process-info.ts'
 import { ProcessTable, type TableOptions } from './process-table.ts'
 import { RemoteSpawn, type SpawnedBody, type SpawnListener, type SpawnRelations } from './remote-spawn.ts'
 import type { Router } from './router.ts'
@@ -305,8 +305,18 @@ export class ProcessSystem {
   }
 
   /** Scans the processes, including the node's internal ones; see {@link ProcessSurvey}. */
-  survey(options: SurveyOptions): ProcessSurvey {
-    return survey(this.#table.processes, this.#outside, describeProcess, options)
+  survey({ top, scan }: SurveyOptions): ProcessSurvey {
+    const candidates: ProcessEntry[] = []
+    let messages = 0
+    let seen = 0
+    for (const process of this.#table.processes) {
+      if (process === this.#outside) continue
+      if (++seen > scan) break
+      messages += process.mailbox.length
+      // Most processes are idle and unnamed, and only the first few of those can make the list.
+      if (seen <= top || process.mailbox.length > 0 || process.nameAtom !== undefined) candidates.push(process)
+    }
+    return { messages, whole: seen <= scan, top: candidates.sort(byBacklog).slice(0, top).map(describeProcess) }
   }
 
   /** Whether any local server is handling a message, has messages waiting, or owes a caller a reply. */
@@ -409,4 +419,9 @@ function childrenOf(process: ProcessEntry): ProcessEntry[] {
 
 function describeProcess(process: ProcessEntry): ProcessInfo {
   return asSupervisor(process) === undefined ? process.info : { ...process.info, kind: 'supervisor' }
+}
+
+/** Orders processes by the length of their mailboxes. Named ones come first among equals. */
+function byBacklog(a: ProcessEntry, b: ProcessEntry): number {
+  return b.mailbox.length - a.mailbox.length || Number(b.nameAtom !== undefined) - Number(a.nameAtom !== undefined)
 }
