@@ -1,4 +1,4 @@
-import { type Atom, isAtom } from '../../term/atom.ts'
+import { isAtom } from '../../term/atom.ts'
 import { Pid } from '../../term/identifiers.ts'
 import type { Term } from '../../term/term.ts'
 import type { LocalProcess } from '../local-process.ts'
@@ -60,16 +60,8 @@ export class Children implements Iterable<Child> {
 
   /** Finds a child by its id or pid. The argument can come from another node, so the id can be a string or an atom. */
   find(which: Term): Child | undefined {
-    if (which instanceof Pid) return this.byPid(which)
-    return typeof which === 'string' || isAtom(which) ? this.byId(which) : undefined
-  }
-
-  byId(id: string | Atom): Child | undefined {
-    return this.#byId.get(childKey(id))
-  }
-
-  byPid(pid: Pid): Child | undefined {
-    return this.#byPid.get(pid.key)
+    if (which instanceof Pid) return this.#byPid.get(which.key)
+    return typeof which === 'string' || isAtom(which) ? this.#byId.get(childKey(which)) : undefined
   }
 
   /** Updates a child's process after it has started or exited. */

@@ -1,7 +1,5 @@
-import type { Clock } from '../../../base/clock.ts'
-import { TsunagiError } from '../../../base/errors.ts'
 import { nextTurn, soon } from '../../../base/turn.ts'
-import { atom } from '../../term/atom.ts'
+import { atom, atomName } from '../../term/atom.ts'
 import { Pid } from '../../term/identifiers.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../../term/term.ts'
 import { EXIT, ExitError, isCleanExit, KILL, KILLED, SHUTDOWN, toExitReason } from '../exit-reason.ts'
@@ -50,15 +48,15 @@ export class SupervisorServer implements ServerHandlers {
   readonly children = new Children()
   readonly #self: LocalServer
   readonly #options: ResolvedSupervisor
-  readonly #intensity: RestartIntensity
   readonly #reports: SupervisorLog
   /** The supervisor's name, or its pid if it has no name. */
   readonly #label: string
+  /** The times of the latest restarts, oldest first. */
+  #restartTimes: number[] = []
 
   constructor(self: LocalServer, options: ResolvedSupervisor) {
     this.#self = self
     this.#options = options
-    this.#intensity = new RestartIntensity(options.maxRestarts, options.maxSeconds * 1000, self.clock)
     this.#reports = new SupervisorLog(self)
     this.#label = self.name ?? String(self.pid)
   }
@@ -87,7 +85,7 @@ export class SupervisorServer implements ServerHandlers {
     const command: unknown = message
     if (command instanceof SupervisorCommand) await command.run(this)
     else if (isTuple(message) && message.length === 3 && message[0] === EXIT && message[1] instanceof Pid) {
-      const child = this.children.byPid(message[1])
+      const child = this.children.find(message[1])
       // Any process can send this message, so check that the child really has exited.
       if (child?.process?.ended === true) await this.#onChildExit(child, child.process.endError().reason)
     } else {
@@ -108,24 +106,29 @@ export class SupervisorServer implements ServerHandlers {
   get info(): SupervisorInfo {
     const { maxRestarts, maxSeconds, strategy } = this.#options
     const { name, pid } = this.#self
-    return { pid, name, strategy, restarts: this.#intensity.recent, maxRestarts, maxSeconds, children: this.children }
+    const restarts = this.#recentRestarts.length
+    return { pid, name, strategy, restarts, maxRestarts, maxSeconds, children: this.children }
+  }
+
+  get #recentRestarts(): number[] {
+    const since = this.#self.clock.now() - this.#options.maxSeconds * 1000
+    return this.#restartTimes.filter((time) => time >= since)
   }
 
   /** Adds a child and starts it. @throws ChildError if it already exists; or the child's startup error. */
   async start(spec: ResolvedChild): Promise<Pid> {
-    const known = spec.id === undefined ? undefined : this.children.byId(spec.id)
+    const known = this.children.find(spec.id)
     if (known !== undefined)
       throw new ChildError(known.pid === undefined ? 'already_present' : 'already_started', childLabel(known))
 
     const child = new Child(spec)
     this.children.add(child)
     try {
-      await this.#start(child)
+      return await this.#start(child)
     } catch (error) {
       this.children.delete(child)
       throw error
     }
-    return requirePid(child)
   }
 
   get autoShutdown(): ResolvedSupervisor['autoShutdown'] {
@@ -141,9 +144,7 @@ export class SupervisorServer implements ServerHandlers {
 
   /** Starts a child that is not running. @throws ChildError; or the child's startup error. */
   async restart(idOrPid: Term): Promise<Pid> {
-    const child = this.#findIdle(idOrPid)
-    await this.#start(child)
-    return requirePid(child)
+    return await this.#start(this.#findIdle(idOrPid))
   }
 
   /** Removes a child that is not running. @throws ChildError */
@@ -187,10 +188,8 @@ export class SupervisorServer implements ServerHandlers {
   #triggersAutoShutdown({ spec }: Child): boolean {
     const { autoShutdown } = this.#options
     if (!spec.significant || autoShutdown === 'never') return false
-    if (autoShutdown === 'any_significant') return true
-    return !this.children
-      .from()
-      .some((child) => child.spec.significant && (child.restarting || child.pid !== undefined))
+    const isLeft = (child: Child): boolean => child.spec.significant && (child.restarting || child.pid !== undefined)
+    return autoShutdown === 'any_significant' || !this.children.from().some(isLeft)
   }
 
   /** `reason` is the child's exit reason, or undefined if this is another attempt after a failed restart. */
@@ -198,14 +197,15 @@ export class SupervisorServer implements ServerHandlers {
     const { maxRestarts, maxSeconds, strategy } = this.#options
     const { failures } = this.#self.table
 
-    const allowed = this.#intensity.add()
+    this.#restartTimes = [...this.#recentRestarts, this.#self.clock.now()]
+    const allowed = this.#restartTimes.length <= maxRestarts
     if (reason !== undefined) this.#recordCrash(child, reason)
     if (!allowed) {
       failures.gaveUp(this.#label, failureName(child))
       if (reason !== undefined) this.#reports.ended(child, reason)
       this.#reports.gaveUp(child, maxRestarts, maxSeconds)
     } else if (reason !== undefined) {
-      this.#reports.restarts(child, reason, this.#intensity.recent, maxRestarts, maxSeconds)
+      this.#reports.restarts(child, reason, this.#restartTimes.length, maxRestarts, maxSeconds)
     }
 
     this.children.setProcess(child, undefined)
@@ -261,7 +261,7 @@ export class SupervisorServer implements ServerHandlers {
    *
    * @throws whatever `init` threw, like `node.start`; TsunagiError `ERR_NAME_TAKEN`.
    */
-  async #start(child: Child): Promise<void> {
+  async #start(child: Child): Promise<Pid> {
     const self = this.#self
     const { process: body, server, shutdown, spawn, start, supervisor } = child.spec
     if (self.ended) throw self.endError()
@@ -281,6 +281,7 @@ export class SupervisorServer implements ServerHandlers {
       }
     } else soon(() => process.run(body as ProcessBody))
     this.#reports.started(child)
+    return process.pid
   }
 
   /**
@@ -347,20 +348,8 @@ function childLabel(child: Child): Term {
   return child.spec.id ?? child.pid
 }
 
-function requirePid(child: Child): Pid {
-  if (child.pid === undefined) throw new TsunagiError('ERR_NOPROC', 'the child has already exited')
-  return child.pid
-}
-
-const COUNT_CHILDREN = atom('count_children')
-const DELETE_CHILD = atom('delete_child')
 const ERROR = atom('error')
 const OK = atom('ok')
-const RESTART_CHILD = atom('restart_child')
-const START_CHILD = atom('start_child')
-const TERMINATE_CHILD = atom('terminate_child')
-const WHICH_CHILD = atom('which_child')
-const WHICH_CHILDREN = atom('which_children')
 
 /** The number of children of a supervisor. `active` counts the running ones. */
 export interface ChildCounts {
@@ -388,27 +377,27 @@ async function answerRequest(supervisor: SupervisorServer, request: Term, from: 
 
 async function computeReply(supervisor: SupervisorServer, request: Term): Promise<Term> {
   const { children } = supervisor
-  if (request === WHICH_CHILDREN) return [...children].reverse().map(describeChild)
-  if (request === COUNT_CHILDREN) {
+  if (request === atom('which_children')) return [...children].reverse().map(describeChild)
+  if (request === atom('count_children')) {
     return Object.entries(countChildren(children)).map(([what, count]) => tuple(atom(what), count))
   }
 
   if (isTuple(request) && request.length === 2) {
     const [what, idOrPid] = request
-    switch (what) {
-      case WHICH_CHILD: {
+    switch (atomName(what)) {
+      case 'which_child': {
         const child = children.find(idOrPid)
         return child === undefined ? tuple(ERROR, atom('not_found')) : tuple(OK, describeChild(child))
       }
-      case TERMINATE_CHILD:
+      case 'terminate_child':
         await supervisor.end(idOrPid)
         return OK
-      case RESTART_CHILD:
+      case 'restart_child':
         return tuple(OK, await supervisor.restart(idOrPid))
-      case DELETE_CHILD:
+      case 'delete_child':
         supervisor.delete(idOrPid)
         return OK
-      case START_CHILD:
+      case 'start_child':
         return tuple(ERROR, atom('not_allowed'))
     }
   }
@@ -426,45 +415,9 @@ export function countChildren(children: Iterable<Child>): ChildCounts {
 }
 
 /** Describes a child as `{Id, Child, Type, Modules}`, the format of `supervisor:which_children/1`. */
-function describeChild(child: Child): Tuple {
-  const { server, start, supervisor, type, id } = child.spec
-  const modules =
-    supervisor !== undefined ? ['supervisor'] : server !== undefined || start !== undefined ? ['gen_server'] : []
-  return tuple(
-    id,
-    child.restarting ? atom('restarting') : child.pid,
-    atom(type),
-    modules.map((name) => atom(name)),
-  )
-}
-
-/** Checks whether there are more than `max` restarts within `period` milliseconds. */
-class RestartIntensity {
-  readonly max: number
-  readonly #periodMs: number
-  readonly #clock: Clock
-  /** The times of recent restarts, oldest first. */
-  #times: number[] = []
-
-  constructor(max: number, period: number, clock: Clock) {
-    this.max = max
-    this.#periodMs = period
-    this.#clock = clock
-  }
-
-  /** Number of restarts within the period. */
-  get recent(): number {
-    const since = this.#clock.now() - this.#periodMs
-    return this.#times.filter((time) => time >= since).length
-  }
-
-  /** Counts a restart. Returns false if there are too many. */
-  add(): boolean {
-    const now = this.#clock.now()
-    this.#times = this.#times.filter((time) => now - time <= this.#periodMs)
-    this.#times.push(now)
-    return this.#times.length <= this.max
-  }
+function describeChild({ pid, restarting, spec: { id, process, type } }: Child): Tuple {
+  const modules = process === undefined ? [atom(type === 'supervisor' ? 'supervisor' : 'gen_server')] : []
+  return tuple(id, restarting ? atom('restarting') : pid, atom(type), modules)
 }
 
 function hasTerminate(process: LocalProcess): process is LocalServer {

@@ -6,6 +6,7 @@ import { SHUTDOWN } from '../exit-reason.ts'
 import type { LocalProcess } from '../local-process.ts'
 import type { LocalServer } from '../local-server.ts'
 import { whenExited } from '../watchers.ts'
+import type { Child } from './children.ts'
 import { type ChildSpec, resolveChild } from './options.ts'
 import { type ChildCounts, countChildren, SupervisorCommand, type SupervisorServer } from './supervisor-server.ts'
 
@@ -99,14 +100,8 @@ export class SupervisorImpl implements Supervisor {
   }
 
   whichChildren(): Promise<ChildInfo[]> {
-    return this.#runCommand(async ({ children }) => {
-      return Array.from(children, ({ pid, restarting, spec: { id, type } }) => ({
-        id,
-        pid,
-        restarting,
-        type,
-      })).reverse()
-    })
+    const describe = ({ pid, restarting, spec: { id, type } }: Child): ChildInfo => ({ id, pid, restarting, type })
+    return this.#runCommand(async ({ children }) => Array.from(children, describe).reverse())
   }
 
   countChildren(): Promise<ChildCounts> {
