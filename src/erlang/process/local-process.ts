@@ -163,16 +163,9 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
 
   /** Handles an exit signal. `bytes` is its size on the wire, if it came from another node. */
   receiveExit(source: ExitSource, from: Pid, reason: Term, bytes = 0): void {
-    switch (exitEffect(source, reason, this.trapExit, from.equals(this.pid))) {
-      case 'message':
-        return this.deliver(tuple(EXIT, from, reason), bytes)
-      case 'exit':
-        return this.end(reason)
-      case 'kill':
-        return this.end(KILLED)
-      case 'ignore':
-        return
-    }
+    const effect = exitEffect(source, reason, this.trapExit, from.equals(this.pid))
+    if (effect === 'message') this.deliver(tuple(EXIT, from, reason), bytes)
+    else if (effect !== 'ignore') this.end(effect === 'kill' ? KILLED : reason)
   }
 
   /** Terminates the process because its code threw. */

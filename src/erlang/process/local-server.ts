@@ -1,11 +1,9 @@
-import { type Clock, systemClock, type Timer } from '../../base/clock.ts'
-import { describe } from '../../base/errors.ts'
+import { systemClock, type Timer } from '../../base/clock.ts'
 import { duration, rejectSecondArgument } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
 import { type Atom, atom } from '../term/atom.ts'
-import { encode } from '../term/encode.ts'
-import { Pid } from '../term/identifiers.ts'
+import type { Pid } from '../term/identifiers.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import type { CallOptions } from './address.ts'
@@ -138,8 +136,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   timeout(ms: number, message: Term = TIMEOUT): void {
     duration(ms, 'ms')
-    this.#timeout?.cancel()
-    this.#timeout = this.ended || ms === Number.POSITIVE_INFINITY ? undefined : new IdleTimeout(ms, message)
+    this.#timeout?.timer?.cancel()
+    this.#timeout = this.ended || ms === Number.POSITIVE_INFINITY ? undefined : { ms, message }
     // If this is called outside a handler, the server may be idle and must start the timer.
     this.wake()
   }
@@ -170,15 +168,10 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   set suspended(suspended: boolean) {
     if (suspended && !this.#suspended) {
       this.#urgent ??= []
-      for (let found = this.#takeUrgent(); found !== undefined; found = this.#takeUrgent()) {
-        this.#urgent.push(found.message)
-      }
+      const isUrgent = (message: Term): boolean => this.#isUrgent(message)
+      for (let found = this.take(isUrgent); found; found = this.take(isUrgent)) this.#urgent.push(found.message)
     }
     this.#suspended = suspended
-  }
-
-  state(): Term {
-    return getServerState(this.#handlers)
   }
 
   override deliver(message: Term, bytes: number, _peer?: Atom, _as?: unknown, token?: Term): void {
@@ -215,7 +208,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   override end(reason: Term): void {
     super.end(reason)
-    this.#timeout?.cancel()
+    this.#timeout?.timer?.cancel()
     this.#startFailed?.(this.endError())
     this.#startFailed = undefined
   }
@@ -241,10 +234,10 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
           if (this.#urgent.length > 0) this.inOwnContext(() => this.#handleUrgent(this.#urgent?.shift()))
           else if (this.#suspended) return this.#becomeIdle()
           else this.#urgent = undefined
-        } else if (this.#timeout?.due === true) {
+        } else if (this.#timeout?.isDue === true) {
           handled = this.inOwnContext(() => this.#handleInfo(this.#takeTimeout()))
         } else if (this.mailbox.length === 0) {
-          this.#timeout?.start(this.clock, () => this.wake())
+          if (this.#timeout !== undefined) this.#startTimeout(this.#timeout)
           return this.#becomeIdle()
         } else if (takeTurn()) {
           handled = this.inOwnContext(() => this.#handle(this.mailbox.shift()))
@@ -270,10 +263,17 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.#currentMessage = undefined
   }
 
+  #startTimeout(timeout: IdleTimeout): void {
+    timeout.timer ??= this.clock.after(timeout.ms, () => {
+      timeout.isDue = true
+      this.wake()
+    })
+  }
+
   /** Removes the idle timeout and returns its message. */
   #takeTimeout(): Term {
     const message = this.#timeout?.message
-    this.#timeout?.cancel()
+    this.#timeout?.timer?.cancel()
     this.#timeout = undefined
     return message
   }
@@ -281,15 +281,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   /** Whether a message is handled even while suspended: a `sys` request, or the parent's exit signal. */
   #isUrgent(message: Term): boolean {
     if (!isTuple(message) || message.length !== 3) return false
-    return message[0] === SYSTEM ? isFromTuple(message[1]) : message[0] === EXIT && this.#isParent(message[1])
-  }
-
-  #isParent(term: Term): boolean {
-    return term instanceof Pid && term.equals(this.parent)
-  }
-
-  #takeUrgent(): { readonly message: Term } | undefined {
-    return this.mailbox.take((message) => this.#isUrgent(message))
+    return message[0] === SYSTEM ? isFromTuple(message[1]) : message[0] === EXIT && this.parent.equals(message[1])
   }
 
   #handleUrgent(message: Term): void {
@@ -309,10 +301,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
         return this.#handleCall(new FromImpl(this, message[1]), message)
       }
       if (message.length === 2 && label === GEN_CAST) return this.#handleCast(message[1])
-      if (this.#isUrgent(message)) {
-        this.#handleUrgent(message)
-        return undefined
-      }
+      if (this.#isUrgent(message)) return void this.#handleUrgent(message)
     }
 
     return this.#handleInfo(message)
@@ -338,28 +327,22 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const { durations, tracer } = this.table
     const isObserved = (durations.served.isEnabled || tracesIncoming(tracer)) && !KERNEL_SERVERS.has(this.name ?? '')
     const reply = isObserved
-      ? this.#measureCall(from, request, message)
+      ? this.#observeCall(from, request, message)
       : this.#handlers.handleCall(request, from, this)
     if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
     sendReply(from, reply)
     return undefined
   }
 
-  #measureCall(from: FromImpl, request: Term, message: Tuple) {
-    const { served } = this.table.durations
-    const handle = () => this.#runCallHandler(from, request, message)
-    return served.isEnabled ? served.run('call', this.#label, handle) : handle()
-  }
-
-  #runCallHandler(from: FromImpl, request: Term, message: Tuple) {
-    const { tracer, router } = this.table
-    if (!tracesIncoming(tracer)) return this.#handlers.handleCall?.(request, from, this)
-    const call = { kind: 'call', self: router.nodeAtom.name, node: from.pid.node, target: this.#label } as const
-    return serveCall(tracer, call, getCarrier(message), () => this.#handlers.handleCall?.(request, from, this))
-  }
-
-  get #label(): string {
-    return this.name ?? String(this.pid)
+  #observeCall(from: FromImpl, request: Term, message: Tuple) {
+    const { durations, router, tracer } = this.table
+    const target = this.name ?? String(this.pid)
+    const run = () => this.#handlers.handleCall?.(request, from, this)
+    const self = router.nodeAtom.name
+    const handle = tracesIncoming(tracer)
+      ? () => serveCall(tracer, { kind: 'call', self, node: from.pid.node, target }, getCarrier(message), run)
+      : run
+    return durations.served.isEnabled ? durations.served.run('call', target, handle) : handle()
   }
 
   #handleCast(content: Term): PromiseLike<void> | undefined {
@@ -421,57 +404,12 @@ function ifPromise(result: void | PromiseLike<void>): PromiseLike<void> | undefi
 }
 
 /** A message that a server sends itself when no other message arrives for some time. */
-export class IdleTimeout {
+interface IdleTimeout {
+  readonly ms: number
   readonly message: Term
-  readonly #ms: number
-  #timer: Timer | undefined
-  #due = false
-
-  constructor(ms: number, message: Term) {
-    this.#ms = ms
-    this.message = message
-  }
-
-  get due(): boolean {
-    return this.#due
-  }
-
-  /** Starts the timer if it isn't running yet. Called when the server becomes idle. */
-  start(clock: Clock, wake: () => void): void {
-    this.#timer ??= clock.after(this.#ms, () => {
-      this.#due = true
-      wake()
-    })
-  }
-
-  cancel(): void {
-    this.#timer?.cancel()
-  }
-}
-
-/**
- * Returns a server's state as a term: the result of `formatStatus` if it exists, otherwise the enumerable fields.
- * Getters are not called, functions are skipped, and values that cannot be encoded are replaced with a description.
- *
- * @throws whatever `formatStatus` throws.
- */
-export function getServerState(handlers: ServerHandlers): Term {
-  if (handlers.formatStatus !== undefined) return handlers.formatStatus()
-  const fields: [string, Term][] = []
-  for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(handlers))) {
-    if (field.enumerable !== true || !('value' in field) || typeof field.value === 'function') continue
-    fields.push([name, isTerm(field.value) ? field.value : describe(field.value)])
-  }
-  return Object.fromEntries(fields)
-}
-
-function isTerm(value: unknown): value is Term {
-  try {
-    encode(value as Term)
-    return true
-  } catch {
-    return false
-  }
+  /** Started when the server becomes idle. */
+  timer?: Timer
+  isDue?: boolean
 }
 
 export class LocalServerRef implements ServerRef {

@@ -1,32 +1,24 @@
-import { errorMessage } from '../../base/errors.ts'
-import { atom } from '../term/atom.ts'
+import { describe, errorMessage } from '../../base/errors.ts'
+import { atom, atomName } from '../term/atom.ts'
+import { encode } from '../term/encode.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { charlist, envelope, isTuple, type Term, tuple } from '../term/term.ts'
 import type { From } from './from.ts'
+import type { ServerHandlers } from './gen-server.ts'
 
 const DATA = atom('data')
-const DEBUG = atom('debug')
 const ERROR = atom('error')
 const GEN_SERVER = atom('gen_server')
-const GET_STATE = atom('get_state')
-const GET_STATUS = atom('get_status')
-const HEADER = atom('header')
-const MODULE = atom('module')
 const OK = atom('ok')
-const RESUME = atom('resume')
-const STATUS = atom('status')
-const SUSPEND = atom('suspend')
-const TERMINATE = atom('terminate')
 
 /** A server, as OTP's `sys` module sees it. */
 export interface SystemTarget {
   readonly pid: Pid
   readonly name: string | undefined
   readonly parent: Pid
+  readonly handlers: ServerHandlers
   suspended: boolean
   stop(reason: Term): void
-  /** @throws whatever the server's `formatStatus` throws. */
-  state(): Term
 }
 
 /**
@@ -51,22 +43,22 @@ export function answerSystem(server: SystemTarget, from: From, request: Term): v
 }
 
 function computeReply(server: SystemTarget, request: Term): Term {
-  switch (request) {
-    case GET_STATE:
-      return envelope(OK, server.state())
-    case GET_STATUS:
+  switch (atomName(request)) {
+    case 'get_state':
+      return envelope(OK, getServerState(server.handlers))
+    case 'get_status':
       return buildStatus(server)
-    case SUSPEND:
-    case RESUME:
-      server.suspended = request === SUSPEND
+    case 'suspend':
+    case 'resume':
+      server.suspended = request === atom('suspend')
       return OK
   }
   if (isTuple(request) && request.length === 2) {
-    if (request[0] === TERMINATE) {
+    if (request[0] === atom('terminate')) {
       server.stop(request[1])
       return OK
     }
-    if (request[0] === DEBUG) return atom('unknown_debug')
+    if (request[0] === atom('debug')) return atom('unknown_debug')
   }
   return tuple(ERROR, tuple(atom('unknown_system_msg'), request))
 }
@@ -81,7 +73,32 @@ function buildStatus(server: SystemTarget): Term {
     tuple(charlist('Parent'), parent),
     tuple(charlist('Logged events'), []),
   ]
-  const state = tuple(DATA, [tuple(charlist('State'), server.state())])
-  const misc = [tuple(HEADER, title), tuple(DATA, data), state]
-  return tuple(STATUS, pid, tuple(MODULE, GEN_SERVER), [[], running, parent, [], misc])
+  const state = tuple(DATA, [tuple(charlist('State'), getServerState(server.handlers))])
+  const misc = [tuple(atom('header'), title), tuple(DATA, data), state]
+  return tuple(atom('status'), pid, tuple(atom('module'), GEN_SERVER), [[], running, parent, [], misc])
+}
+
+/**
+ * Returns a server's state as a term: the result of `formatStatus` if it exists, otherwise the enumerable fields.
+ * Getters are not called, functions are skipped, and values that cannot be encoded are replaced with a description.
+ *
+ * @throws whatever `formatStatus` throws.
+ */
+function getServerState(handlers: ServerHandlers): Term {
+  if (handlers.formatStatus !== undefined) return handlers.formatStatus()
+  const fields: [string, Term][] = []
+  for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(handlers))) {
+    if (field.enumerable !== true || !('value' in field) || typeof field.value === 'function') continue
+    fields.push([name, isTerm(field.value) ? field.value : describe(field.value)])
+  }
+  return Object.fromEntries(fields)
+}
+
+function isTerm(value: unknown): value is Term {
+  try {
+    encode(value as Term)
+    return true
+  } catch {
+    return false
+  }
 }
