@@ -6,10 +6,10 @@ import type { Atom, Pid, Term } from '../../term/index.ts'
 import type { GlobalState, Partner } from './global-state.ts'
 import {
   comparePids,
-  EXACT,
   GLOBAL,
   type LockId,
   NAME_SERVER,
+  NO_TIMEOUT,
   pickBoss,
   type ServerMessage,
   type ServerRequest,
@@ -32,8 +32,6 @@ export interface SetLockOptions {
 
 /** The locked nodes. */
 export type LockedNodes = readonly [Atom, ...Atom[]]
-
-const NO_TIMEOUT: CallOptions = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
 
 /** Sets and deletes locks on several nodes, for one process (`set_lock`, `del_lock` and `trans` in OTP's global). */
 export class LockClient {

@@ -43,6 +43,9 @@ export const VERIFIED_VERSION = 8
 /** Lossless decoding, because names are forwarded to other nodes. */
 export const EXACT: DecodeOptions = { binaries: 'auto', floats: 'exact', maps: 'map' }
 
+/** The options of calls between name servers, which wait for as long as the connection lasts. */
+export const NO_TIMEOUT = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
+
 /** The resource that is locked for every change to the name table. */
 export const GLOBAL = atom('global')
 

@@ -44,7 +44,7 @@ import {
 } from './messages.ts'
 import { PartitionJoin } from './partition-join.ts'
 import { PartitionGuard } from './partitions.ts'
-import { NameExchange, ResolveMethods } from './resolve.ts'
+import { NameExchange } from './resolve.ts'
 
 /**
  * Applies name changes to all known nodes, one at a time, each under the lock that guards the names (`the_registrar`
@@ -144,10 +144,8 @@ export class NameServer implements NodeService {
     server.callHandler = (request, from, peer) => this.#call(request, from, peer)
 
     this.state = new GlobalState(core, server)
-    const methods = new ResolveMethods(core, rpc)
-    this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (...failure) =>
-      this.partitions.unreachable(...failure),
-    )
+    const exchange = new NameExchange(this.state, rpc)
+    this.join = new PartitionJoin(this.state, exchange, (...failure) => this.partitions.unreachable(...failure))
     this.partitions = new PartitionGuard(this.state, this.join)
     this.registrar = new Registrar(
       this.state,
@@ -157,7 +155,7 @@ export class NameServer implements NodeService {
     // The only function that name servers call on other nodes: it decides which process keeps a conflicting name.
     const resolveIt = async (method: Term, name: Term, pid1: Term, pid2: Term): Promise<Term> => {
       if (!isMethod(method) || !(pid1 instanceof Pid) || !(pid2 instanceof Pid)) return undefined
-      return await methods.run(method, name, pid1, pid2)
+      return await exchange.resolve(method, name, pid1, pid2)
     }
     this.#exposure = exposed.expose('global', { resolve_it: { arity: 4, call: resolveIt } }, { terms: EXACT })
   }

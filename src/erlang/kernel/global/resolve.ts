@@ -1,13 +1,10 @@
-import type { NodeCore } from '../../peers/node-core.ts'
 import { EXIT, KILL, toExitReason } from '../../process/exit-reason.ts'
-import type { ProcessSystem } from '../../process/process-system.ts'
 import { type Atom, atom, ExternalFun, type Fun, isTuple, type Pid, type Term, tuple } from '../../term/index.ts'
 import { RpcError } from '../rpc/outcome.ts'
 import type { Rpc } from '../rpc/rpc.ts'
 import type { GlobalState } from './global-state.ts'
-import { compareAtoms, EXACT, type NameEntry, type NameOperation } from './messages.ts'
+import { compareAtoms, GLOBAL, type NameEntry, type NameOperation, NO_TIMEOUT } from './messages.ts'
 
-const GLOBAL = atom('global')
 const NONE = atom('none')
 const CONFLICT = atom('global_name_conflict')
 
@@ -22,71 +19,11 @@ export function standardMethod(name: StandardMethod): ExternalFun {
 
 /** Whether a resolve function kills the process that loses the name. */
 export function killsLoser(method: ExternalFun | Fun): boolean {
-  return method instanceof ExternalFun && method.module === GLOBAL && method.function.name === 'random_exit_name'
+  return builtInName(method) === 'random_exit_name'
 }
 
-/**
- * Runs resolve functions, which decide which process keeps a conflicting name. The three built-in functions and any
- * function exposed with three parameters are available. Anything else is undefined, as on a BEAM node that lacks the
- * module.
- */
-export class ResolveMethods {
-  readonly #self: Atom
-  readonly #processes: ProcessSystem
-  readonly #logger: NodeCore['options']['logger']
-  readonly #rpc: Pick<Rpc, 'call'>
-
-  constructor(core: NodeCore, rpc: Pick<Rpc, 'call'>) {
-    this.#self = core.self
-    this.#processes = core.processes
-    this.#logger = core.options.logger
-    this.#rpc = rpc
-  }
-
-  /**
-   * `global:resolve_it/4`: `catch Method(Name, Pid1, Pid2)`.
-   * @throws TsunagiError `ERR_LINK_FULL`: a message could not be sent
-   */
-  async run(method: ExternalFun | Fun, name: Term, pid1: Pid, pid2: Pid): Promise<Term> {
-    if (method instanceof ExternalFun && method.module === GLOBAL) {
-      const { name: standard } = method.function
-      if (standard === 'random_exit_name') return this.#randomExit(name, pid1, pid2)
-      if (standard === 'random_notify_name') return this.#randomNotify(name, pid1, pid2)
-      if (standard === 'notify_all_name') return this.#notifyAll(name, pid1, pid2)
-    }
-
-    try {
-      const options = { timeout: Number.POSITIVE_INFINITY, terms: EXACT }
-      return await this.#rpc.call(this.#self.name, 'erlang', 'apply', [method, [name, pid1, pid2]], options)
-    } catch (error) {
-      // As in Erlang's `catch`: a thrown value is the result, an error or exit becomes {'EXIT', Reason}.
-      return error instanceof RpcError && error.class === 'throw' ? error.reason : tuple(EXIT, toExitReason(error))
-    }
-  }
-
-  #randomExit(name: Term, pid1: Pid, pid2: Pid): Pid {
-    const [winner, loser] = byNode(pid1, pid2)
-    this.#logger.info({ pid: loser.toString() }, `global: Name conflict terminating ${String(tuple(name, loser))}`)
-    this.#processes.exit(loser, KILL)
-    return winner
-  }
-
-  #randomNotify(name: Term, pid1: Pid, pid2: Pid): Pid {
-    const [winner, loser] = byNode(pid1, pid2)
-    this.#processes.send(loser, tuple(CONFLICT, name))
-    return winner
-  }
-
-  #notifyAll(name: Term, pid1: Pid, pid2: Pid): Atom {
-    this.#processes.send(pid1, tuple(CONFLICT, name, pid2))
-    this.#processes.send(pid2, tuple(CONFLICT, name, pid1))
-    return NONE
-  }
-}
-
-/** Orders two pids by node name, lesser first (`minmax`). */
-function byNode(pid1: Pid, pid2: Pid): [keeps: Pid, loses: Pid] {
-  return compareAtoms(pid1.nodeAtom, pid2.nodeAtom) < 0 ? [pid1, pid2] : [pid2, pid1]
+function builtInName(method: ExternalFun | Fun): string | undefined {
+  return method instanceof ExternalFun && method.module === GLOBAL ? method.function.name : undefined
 }
 
 /** The result of comparing two partitions: the changes to our name table and to the partner's. */
@@ -95,15 +32,13 @@ export interface NameDiff {
   readonly theirs: readonly NameOperation[]
 }
 
-/** Compares the names of two partitions (`exchange_names`). */
+/** Compares the names of two partitions (`exchange_names`), and decides which process keeps a conflicting name. */
 export class NameExchange {
   readonly #state: GlobalState
-  readonly #methods: ResolveMethods
   readonly #rpc: Pick<Rpc, 'call'>
 
-  constructor(state: GlobalState, methods: ResolveMethods, rpc: Pick<Rpc, 'call'>) {
+  constructor(state: GlobalState, rpc: Pick<Rpc, 'call'>) {
     this.#state = state
-    this.#methods = methods
     this.#rpc = rpc
   }
 
@@ -145,15 +80,46 @@ export class NameExchange {
     return { ours, theirs }
   }
 
+  /**
+   * `global:resolve_it/4`: `catch Method(Name, Pid1, Pid2)`. The three built-in functions and any function exposed with
+   * three parameters are available. Anything else is undefined, as on a BEAM node that lacks the module.
+   *
+   * @throws TsunagiError `ERR_LINK_FULL`: a message could not be sent
+   */
+  async resolve(method: ExternalFun | Fun, name: Term, pid1: Pid, pid2: Pid): Promise<Term> {
+    const { options, processes, self } = this.#state.core
+    // The process on the node with the lesser name wins (`minmax`).
+    const [winner, loser] = compareAtoms(pid1.nodeAtom, pid2.nodeAtom) < 0 ? [pid1, pid2] : [pid2, pid1]
+    switch (builtInName(method)) {
+      case 'random_exit_name':
+        options.logger.info({ pid: String(loser) }, `global: Name conflict terminating ${String(tuple(name, loser))}`)
+        processes.exit(loser, KILL)
+        return winner
+      case 'random_notify_name':
+        processes.send(loser, tuple(CONFLICT, name))
+        return winner
+      case 'notify_all_name':
+        processes.send(pid1, tuple(CONFLICT, name, pid2))
+        processes.send(pid2, tuple(CONFLICT, name, pid1))
+        return NONE
+    }
+
+    try {
+      return await this.#rpc.call(self.name, 'erlang', 'apply', [method, [name, pid1, pid2]], NO_TIMEOUT)
+    } catch (error) {
+      // As in Erlang's `catch`: a thrown value is the result, an error or exit becomes {'EXIT', Reason}.
+      return error instanceof RpcError && error.class === 'throw' ? error.reason : tuple(EXIT, toExitReason(error))
+    }
+  }
+
   /** The result of the resolve function; `{'EXIT', _}` when it crashed or could not be called. */
   async #resolveConflict(own: NameEntry, { name, pid }: NameEntry, signal: AbortSignal): Promise<Term> {
     const { method, pid: ownPid } = own
     const node = ownPid.nodeAtom
-    const options = { timeout: Number.POSITIVE_INFINITY, signal, terms: EXACT }
     const answer =
       node === this.#state.self
-        ? this.#methods.run(method, name, pid, ownPid)
-        : this.#rpc.call(node.name, 'global', 'resolve_it', [method, name, pid, ownPid], options)
+        ? this.resolve(method, name, pid, ownPid)
+        : this.#rpc.call(node.name, 'global', 'resolve_it', [method, name, pid, ownPid], { ...NO_TIMEOUT, signal })
     return await answer
       .catch((error: unknown) => tuple(EXIT, toExitReason(error)))
       .finally(() => signal.throwIfAborted())

@@ -3,11 +3,9 @@ import type { GlobalState } from '../../../../src/erlang/kernel/global/global-st
 import {
   killsLoser,
   NameExchange,
-  ResolveMethods,
   STANDARD_METHODS,
   standardMethod,
 } from '../../../../src/erlang/kernel/global/resolve.ts'
-import type { NodeCore } from '../../../../src/erlang/peers/node-core.ts'
 import { atom, ExternalFun, Pid, type Term, tuple } from '../../../../src/erlang/term/index.ts'
 import { LogBook } from '../../process/network.ts'
 
@@ -20,14 +18,10 @@ async function compare(method: ExternalFun, { answer = null as Term, partner = '
   const note = (what: string) => (to: Pid) => signals.push(`${what} ${to.nodeAtom.name}`)
   const self = atom('b@host')
   const core = { self, options: { logger: new LogBook() }, processes: { exit: note('kill'), send: note('notify') } }
-  const rpc = { call: async () => answer } as ConstructorParameters<typeof ResolveMethods>[1]
+  const rpc = { call: async () => answer } as ConstructorParameters<typeof NameExchange>[1]
   const entry = { name: 'leader', pid, method }
-  const state = { self, names: { find: () => ({ ...entry, pid: OURS }) }, log: () => signals.push('log') }
-  const exchange = new NameExchange(
-    state as unknown as GlobalState,
-    new ResolveMethods(core as unknown as NodeCore, rpc),
-    rpc,
-  )
+  const state = { core, self, names: { find: () => ({ ...entry, pid: OURS }) }, log: () => signals.push('log') }
+  const exchange = new NameExchange(state as unknown as GlobalState, rpc)
   const { ours, theirs } = await exchange.compare([entry], atom(partner), new AbortController().signal)
   return [ours.map(({ kind }) => kind), theirs.map(({ kind }) => kind), signals]
 }
