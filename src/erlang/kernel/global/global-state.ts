@@ -1,4 +1,5 @@
 import { TsunagiError } from '../../../base/errors.ts'
+import { Callbacks } from '../../../base/events.ts'
 import { LogThrottle } from '../../../base/log-throttle.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { splitNodeName } from '../../../base/node-name.ts'
@@ -22,8 +23,8 @@ import {
   serverMessages,
 } from './messages.ts'
 
-/** Maximum number of nodes that a single message can make this node dial. */
-const MAX_NODES = 10_000
+/** Maximum number of nodes in a partition or a message. Peers can report any number, and each one is dialed. */
+export const MAX_KNOWN_NODES = 10_000
 const REPEAT_INTERVAL_MS = 60_000
 
 /** State shared by the components of a name server. */
@@ -34,7 +35,8 @@ export class GlobalState {
   readonly watches: MonitorCallbacks
   readonly names: NameTable
   readonly locks: LockTable
-  readonly syncers = new SyncWaiters()
+  /** The pending `global:sync/0` calls. Each is called when a node is in sync with this one, or is gone. */
+  readonly syncers = new Callbacks<[node: Atom]>()
   /** Whether this node connects to all nodes of the cluster: kernel's `connect_all`. */
   readonly connectAll: boolean
   readonly #closing = new AbortController()
@@ -157,12 +159,12 @@ export class GlobalState {
     }
   }
 
-  /** Truncates a node list from a message to `MAX_NODES`. */
+  /** Truncates a node list from a message to `MAX_KNOWN_NODES`. */
   limitNodes<T>(nodes: readonly T[]): readonly T[] {
-    if (nodes.length > MAX_NODES) {
-      this.log('warn', `global: a message names ${nodes.length} nodes; only ${MAX_NODES} of them are used`)
+    if (nodes.length > MAX_KNOWN_NODES) {
+      this.log('warn', `global: a message names ${nodes.length} nodes; only ${MAX_KNOWN_NODES} of them are used`)
     }
-    return nodes.slice(0, MAX_NODES)
+    return nodes.slice(0, MAX_KNOWN_NODES)
   }
 }
 
@@ -241,9 +243,6 @@ export function externalNodes(external: readonly ExternalName[]): (entry: NameEn
   }
 }
 
-/** Maximum number of nodes in a partition. Peers can report any number of nodes, and each one is dialed. */
-export const MAX_KNOWN_NODES = 10_000
-
 /** A node whose partition is about to merge with ours. */
 export interface Partner {
   readonly node: Atom
@@ -309,45 +308,6 @@ export class KnownNodes {
   }
 }
 
-interface SyncWaiter {
-  readonly waiting: Set<Atom>
-  readonly done: () => void
-}
-
-/** Pending `global:sync/0` calls, each waiting until this node has the same names as a set of other nodes. */
-export class SyncWaiters {
-  readonly #syncers = new Set<SyncWaiter>()
-
-  get size(): number {
-    return this.#syncers.size
-  }
-
-  /** Calls `done` when all of the nodes are in sync or gone. The returned function cancels the wait. */
-  wait(nodes: Iterable<Atom>, done: () => void): () => void {
-    const syncer = { waiting: new Set(nodes), done }
-    this.#syncers.add(syncer)
-    this.#check(syncer)
-    return () => void this.#syncers.delete(syncer)
-  }
-
-  /** Records that a node is in sync with this node or has disconnected. */
-  settled(node: Atom): void {
-    for (const syncer of [...this.#syncers]) {
-      if (syncer.waiting.delete(node)) this.#check(syncer)
-    }
-  }
-
-  clear(): void {
-    this.#syncers.clear()
-  }
-
-  #check(syncer: SyncWaiter): void {
-    if (syncer.waiting.size > 0) return
-    this.#syncers.delete(syncer)
-    syncer.done()
-  }
-}
-
 interface Lock {
   readonly id: LockId
   readonly holders: Map<string, MonitorHandle>
@@ -388,20 +348,16 @@ export class LockTable {
   /** Sets a lock for a process. Returns false when another requester holds it. */
   set(id: LockId, holder: Pid): boolean {
     const key = termKey(id.resource)
-    let lock = this.#locks.get(key)
-    if (lock !== undefined && !equal(lock.id.requester, id.requester)) return false
-    if (lock?.holders.has(holder.key) === true) return true
+    const lock = this.#locks.get(key) ?? { id, holders: new Map() }
+    if (!this.isFreeFor(id)) return false
+    if (lock.holders.has(holder.key)) return true
 
     const watch = this.#watches.add(holder, () => {
       watch.cancel()
       this.#release(key, holder.key, true)
     })
-
-    if (lock === undefined) {
-      lock = { id, holders: new Map() }
-      this.#locks.set(key, lock)
-    }
     lock.holders.set(holder.key, watch)
+    this.#locks.set(key, lock)
     return true
   }
 

@@ -149,19 +149,16 @@ export class GlobalImpl implements Global {
     const service = this.#requireServer()
     const method = toResolveMethod(options)
     const pid = toPid(process)
-    return await service.registrar.run(async (client, nodes) => {
-      await client.callAll(nodes, { kind: 'register', name, pid, method })
-      return 'yes' as const
-    }, options.signal)
+    const request = { kind: 'register', name, pid, method } as const
+    await service.registrar.run((client, nodes) => client.callAll(nodes, request), options.signal)
+    return 'yes'
   }
 
   async unregisterName(name: Term, options: { readonly signal?: AbortSignal | undefined } = {}): Promise<void> {
     const service = this.#requireServer()
     rejectUnknownOptions(options, ['signal'])
     if (service.whereis(name) === undefined) return
-    await service.registrar.run(async (client, nodes) => {
-      await client.callAll(nodes, { kind: 'unregister', name })
-    }, options.signal)
+    await service.registrar.run((client, nodes) => client.callAll(nodes, { kind: 'unregister', name }), options.signal)
   }
 
   whereisName(name: Term): Pid | undefined {

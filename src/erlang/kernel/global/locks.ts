@@ -83,7 +83,6 @@ export class LockClient {
 
   /** Makes one attempt. If another requester holds the lock on any node, releases the nodes that were locked. */
   async setOnce(id: LockId, nodes: readonly Atom[]): Promise<boolean> {
-    if (nodes.length === 0) return true
     const { locks, self } = this.#state
     // Check locally first: a single conflict fails the attempt, so there is no need to ask other nodes.
     if (nodes.length > 1 && nodes.includes(self) && !locks.isFreeFor(id)) return false
@@ -120,16 +119,14 @@ export class LockClient {
   }
 
   async delete(id: LockId, nodes: readonly Atom[]): Promise<void> {
-    if (nodes.length > 0) await this.callAll(nodes, { kind: 'del_lock', id })
+    await this.callAll(nodes, { kind: 'del_lock', id })
   }
 
   /** Releases a lock, on the boss last. The next requester starts at the boss, and then finds the other nodes free. */
   async deleteBossLast(id: LockId, nodes: LockedNodes): Promise<void> {
     const boss = pickBoss(nodes)
-    await this.delete(
-      id,
-      nodes.filter((node) => node !== boss),
-    )
+    const others = nodes.filter((node) => node !== boss)
+    await this.delete(id, others)
     await this.delete(id, [boss])
   }
 

@@ -29,7 +29,7 @@ import { type Atom, atom, isAtom, Pid, type Term, tuple } from '../../term/index
 import type { ExposedRegistry, Exposure } from '../rpc/exposed.ts'
 import type { Rpc } from '../rpc/rpc.ts'
 import { GlobalState } from './global-state.ts'
-import { LockClient, type LockedNodes, type LockHolder } from './locks.ts'
+import { LockClient, type LockedNodes } from './locks.ts'
 import {
   EXACT,
   GLOBAL,
@@ -56,10 +56,11 @@ export class Registrar {
   readonly #id: LockId
   #last: Promise<unknown> = Promise.resolve()
 
-  constructor(state: GlobalState, process: LockHolder) {
+  constructor(state: GlobalState) {
+    const process = state.core.processes.serve(undefined, EXACT, () => {})
     this.#state = state
     this.#client = new LockClient(state, process)
-    this.#id = { resource: atom('global'), requester: process.pid }
+    this.#id = { resource: GLOBAL, requester: process.pid }
   }
 
   /**
@@ -68,24 +69,18 @@ export class Registrar {
    * @throws the signal's reason; `ERR_CLOSED` or ExitError when the node closes
    */
   run<T>(change: (client: LockClient, nodes: LockedNodes) => Promise<T>, signal?: AbortSignal): Promise<T> {
-    const result = this.#last.then(() => this.#locked(change, signal))
-    this.#last = result.catch(() => {
-      // The caller of that change gets the error.
+    const result = this.#last.then(async () => {
+      const nodes = await this.#lock(signal)
+      try {
+        signal?.throwIfAborted()
+        return await change(this.#client, nodes)
+      } finally {
+        await this.#client.deleteBossLast(this.#id, nodes)
+      }
     })
+    // The caller of a change gets its error.
+    this.#last = result.catch(() => {})
     return result
-  }
-
-  async #locked<T>(
-    change: (client: LockClient, nodes: LockedNodes) => Promise<T>,
-    signal: AbortSignal | undefined,
-  ): Promise<T> {
-    const nodes = await this.#lock(signal)
-    try {
-      signal?.throwIfAborted()
-      return await change(this.#client, nodes)
-    } finally {
-      await this.#client.deleteBossLast(this.#id, nodes)
-    }
   }
 
   /**
@@ -147,10 +142,7 @@ export class NameServer implements NodeService {
     const exchange = new NameExchange(this.state, rpc)
     this.join = new PartitionJoin(this.state, exchange, (...failure) => this.partitions.unreachable(...failure))
     this.partitions = new PartitionGuard(this.state, this.join)
-    this.registrar = new Registrar(
-      this.state,
-      core.processes.serve(undefined, EXACT, () => {}),
-    )
+    this.registrar = new Registrar(this.state)
 
     // The only function that name servers call on other nodes: it decides which process keeps a conflicting name.
     const resolveIt = async (method: Term, name: Term, pid1: Term, pid2: Term): Promise<Term> => {
@@ -331,15 +323,21 @@ export class NameServer implements NodeService {
 
   /** Calls `done` once this node has the names of all the given nodes. Unreachable nodes are skipped. */
   sync(nodes: readonly Atom[], done: () => void): () => void {
-    const { known, self } = this.state
-    const wanted = this.state.limitNodes(nodes).filter((node) => node !== self && !known.synced.has(node))
-    const cancel = this.state.syncers.wait(wanted, done)
-    for (const node of wanted) void this.#connectForSync(node)
+    const { known, self, syncers } = this.state
+    const waiting = new Set(this.state.limitNodes(nodes).filter((node) => node !== self && !known.synced.has(node)))
+    const check = (): void => {
+      if (waiting.size > 0) return
+      cancel()
+      done()
+    }
+    const cancel = syncers.add((node) => waiting.delete(node) && check())
+    check()
+    for (const node of waiting) void this.#connectForSync(node)
     return cancel
   }
 
   async #connectForSync(node: Atom): Promise<void> {
-    if ((await this.state.connect(node)) !== 'connected') this.state.syncers.settled(node)
+    if ((await this.state.connect(node)) !== 'connected') this.state.syncers.call(node)
   }
 
   /** OTP's `#state{}` record, as `global:info/0` returns it. */

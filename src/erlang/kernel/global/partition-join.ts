@@ -187,7 +187,7 @@ export class PartitionJoin {
 
   inSync({ node }: ServerMessage & { kind: 'in_sync' }): void {
     const { known, syncers } = this.#state
-    syncers.settled(node)
+    syncers.call(node)
     known.synced.add(node)
     this.#closeSession(node)
     if (!known.has(node)) this.#awaitAnnouncement(node)
@@ -250,7 +250,7 @@ export class PartitionJoin {
 
     this.#syncOthers(others)
     this.#apply(operations, external)
-    syncers.settled(node)
+    syncers.call(node)
 
     // Sent before the lock is released, so that it arrives before `del_lock`.
     const message = { kind: 'new_nodes', node: self, operations, external, nodes, extra: decided.extra } as const

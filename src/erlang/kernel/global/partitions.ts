@@ -46,7 +46,7 @@ export class PartitionGuard {
   /** Handles a lost connection. `mayReport` is false for a BEAM node. */
   nodeDown(node: Atom, mayReport: boolean): void {
     this.#hasLostBeamNode ||= !mayReport
-    this.#state.syncers.settled(node)
+    this.#state.syncers.call(node)
     this.#remove(node, mayReport ? 'disconnected' : 'ignore_node')
   }
 
@@ -98,7 +98,7 @@ export class PartitionGuard {
   /** Disconnects from nodes without reporting a loss to the rest of the cluster (`global:disconnect/0`). */
   disconnectAll(nodes: readonly Atom[]): void {
     for (const node of nodes) {
-      this.#state.syncers.settled(node)
+      this.#state.syncers.call(node)
       this.#remove(node, 'remove_connection')
       this.#state.disconnect(node)
     }
@@ -126,7 +126,7 @@ export class PartitionGuard {
     const why = `${isRefused ? 'may not' : 'cannot'} connect to ${node.name}, which is in the same cluster`
     const text = `global: ${self.name} ${why}; leaving the cluster. Let it reach every visible node, or make it hidden`
     this.#state.logOccasionally('error', text, { node: node.name })
-    this.#state.syncers.settled(node)
+    this.#state.syncers.call(node)
     this.#remove(node, 'ignore_node')
     this.disconnectAll(known.nodes.filter((other) => core.peers.linkTo(other) !== undefined))
   }

@@ -27,7 +27,7 @@ function setUp({ connectAll = true, hasPeerFeatures = true, leaving = false } = 
     known,
     self: A,
     core: { creation: 1, options: { setupTimeout: 1000 }, peers },
-    syncers: { settled() {} },
+    syncers: { call() {} },
     later: (ms: number, run: () => void) => clock.after(ms, run),
     send: (to: Atom, { kind }: { kind: string }) => events.push(`${kind} to ${to.name}`),
     disconnect: ({ name }: Atom) => events.push(`disconnect ${name}`),
