@@ -30,7 +30,7 @@ interface LearnedName {
   /** How many peers report it. */
   reporters: number
   /** Set while we wait for the other node to dial us. */
-  timer: Timer | undefined
+  timer?: Timer | undefined
   /** The node disconnected deliberately, so earlier reports are ignored. */
   departed: boolean
   /** A reporter has since lost the node. A new report therefore means that the node has restarted. */
@@ -66,8 +66,7 @@ export class LearnedNames {
 
   /** Whether we are still waiting for a reported node to dial us. */
   get isWaiting(): boolean {
-    for (const { timer } of this.#names.values()) if (timer !== undefined) return true
-    return false
+    return [...this.#names.values()].some(({ timer }) => timer !== undefined)
   }
 
   /** Whether `reporter` reports `name` now. */
@@ -81,12 +80,7 @@ export class LearnedNames {
     if (reported.has(name) || reported.size >= MAX_NAMES) return
     reported.add(name)
 
-    const learned = getOrAdd(this.#names, name, () => ({
-      reporters: 0,
-      timer: undefined,
-      departed: false,
-      lost: false,
-    }))
+    const learned = getOrAdd(this.#names, name, (): LearnedName => ({ reporters: 0, departed: false, lost: false }))
     learned.reporters++
 
     if (learned.reporters > 1 && !learned.lost) return
@@ -243,9 +237,7 @@ export class BeamPeerPoller {
 
   /** Whether we are waiting for a peer's first reply, or for an EPMD lookup of a node that it reported. */
   get isAsking(): boolean {
-    if (this.#marks.isAsking) return true
-    for (const { asked } of this.#neighbors.values()) if (!asked) return true
-    return false
+    return this.#marks.isAsking || [...this.#neighbors.values()].some(({ asked }) => !asked)
   }
 
   /** Stops querying a peer that has disconnected or turned out to be a Tsunagi node, which sends its own reports. */
@@ -342,12 +334,8 @@ export class BeamPeerPoller {
   }
 
   #prune(): void {
-    this.#marks.keep((name) => {
-      for (const { nodes } of this.#neighbors.values()) {
-        if (nodes.get(name)?.hidden === true) return true
-      }
-      return false
-    })
+    const neighbors = [...this.#neighbors.values()]
+    this.#marks.keep((name) => neighbors.some(({ nodes }) => nodes.get(name)?.hidden === true))
   }
 }
 
@@ -356,14 +344,11 @@ function readInfo(answer: Term): Map<string, PeerView> {
   const seen = new Map<string, PeerView>()
   if (!Array.isArray(answer)) return seen
   for (const entry of answer.slice(0, MAX_NAMES) as Term[]) {
-    if (!isTuple(entry)) continue
-    const [name, info] = entry
+    const [name, info] = isTuple(entry) ? entry : []
     if (!isNodeName(name)) continue
+    const hidden = readInfoField(info, NODE_TYPE) !== VISIBLE
     const connection = readInfoField(info, CONNECTION_ID)
-    seen.set(name.name, {
-      hidden: readInfoField(info, NODE_TYPE) !== VISIBLE,
-      connection: typeof connection === 'number' ? connection : undefined,
-    })
+    seen.set(name.name, { hidden, connection: typeof connection === 'number' ? connection : undefined })
   }
   return seen
 }
@@ -469,12 +454,8 @@ export class EpmdMarkCache {
   }
 
   async #lookUp(name: string): Promise<void> {
-    let ours = false
-    try {
-      ours = await this.#ask(name, this.#closing.signal)
-    } catch {
-      // If the lookup fails, treat the name as unmarked.
-    }
+    // If the lookup fails, treat the name as unmarked.
+    const ours = await this.#ask(name, this.#closing.signal).catch(() => false)
     this.#inFlight--
 
     const mark = this.#marks.get(name)
