@@ -412,16 +412,12 @@ interface OpenScope {
   readonly server: ScopeServer
 }
 
-/** How long after connecting a BEAM node is assumed to be starting its applications. */
-const BOOT_WINDOW_MS = 30_000
-
 /** The open scopes of a node, by name. */
 export class PgScopeRegistry implements NodeService {
   readonly #core: NodeCore
   readonly #filter: ClusterGroups
   readonly #finder: NodeFinder | undefined
   readonly #open = new Map<Atom, OpenScope>()
-  readonly #connectedAt = new WeakMap<Link, number>()
 
   /** @param finder only for hidden nodes: BEAM nodes announce themselves to visible ones */
   constructor(core: NodeCore, filter: ClusterGroups, finder: NodeFinder | undefined) {
@@ -441,14 +437,13 @@ export class PgScopeRegistry implements NodeService {
     const name = checkName(isAtom(given) ? given.name : given)
     const known = this.#open.get(name)
     if (known !== undefined) return known.scope
-    const server = new ScopeServer(name, this.#core, this.#filter, this.#finder, (link) => this.#mayBeBooting(link))
+    const server = new ScopeServer(name, this.#core, this.#filter, this.#finder)
     const scope = new PgScopeImpl(name.name, server, this.#core.options.limits, () => this.#open.delete(name))
     this.#open.set(name, { scope, server })
     return scope
   }
 
   up(link: Link): void {
-    this.#connectedAt.set(link, this.#core.options.clock.now())
     for (const { server } of this.#open.values()) server.up(link)
   }
 
@@ -462,16 +457,6 @@ export class PgScopeRegistry implements NodeService {
 
   close(): void {
     for (const { scope } of [...this.#open.values()]) void scope.close()
-  }
-
-  /**
-   * A release accepts connections before it starts its applications, and their scopes announce themselves only to
-   * visible nodes. A Tsunagi node's scopes announce themselves to every peer.
-   */
-  #mayBeBooting(link: Link): boolean {
-    const connectedAt = this.#connectedAt.get(link)
-    if (connectedAt === undefined || this.#core.peers.find(link.peer)?.ours) return false
-    return this.#core.options.clock.now() - connectedAt < BOOT_WINDOW_MS
   }
 }
 

@@ -17,7 +17,11 @@ const NAME = atom('pg')
 const G = termKey('g')
 
 /** The part of a node that a scope needs, with links over a fake network. */
-function hostOf(node: FakeNode, peers: FakeNode[], { ours = false } = {}): NodeCore {
+function hostOf(
+  node: FakeNode,
+  peers: FakeNode[],
+  { ours = false, upSince = undefined as number | undefined } = {},
+): NodeCore {
   const linkTo = (peer: FakeNode): Link => {
     const send = (to: { readonly pid: Pid } | { readonly name: string }, message: Term): boolean =>
       node.system.send('pid' in to ? to.pid : { name: to.name, node: peer.name }, message)
@@ -39,7 +43,11 @@ function hostOf(node: FakeNode, peers: FakeNode[], { ours = false } = {}): NodeC
     creation: 7,
     options,
     processes,
-    peers: { links: [...links.values()], linkTo: (name: typeof NAME) => links.get(name), find: () => ({ ours }) },
+    peers: {
+      links: [...links.values()],
+      linkTo: (name: typeof NAME) => links.get(name),
+      find: () => ({ ours, upSince }),
+    },
   } as unknown as NodeCore
 }
 
@@ -58,7 +66,7 @@ describe('polling for a scope that a peer lacks', () => {
   async function open(ageMs: number, ours = false): Promise<(periodMs: number) => Promise<number>> {
     const network = new FakeNetwork()
     const [a, b] = [network.node('a@host'), network.node('b@host')]
-    const core = hostOf(a, [b], { ours })
+    const core = hostOf(a, [b], { ours, upSince: a.clock.now() })
     const filter = { shows: () => true, changed: new Callbacks() } as unknown as ClusterGroups
     const registry = new PgScopeRegistry(core, filter, undefined)
     for (const link of core.peers.links) registry.up(link)
