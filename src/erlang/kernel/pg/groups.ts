@@ -156,7 +156,7 @@ export class Groups {
   replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, GroupMembership>): PgEvent[] {
     const events: PgEvent[] = []
     for (const [key, part] of [...holder.parts]) {
-      if (!wanted.has(key)) this.#empty(holder, part, events)
+      if (!wanted.has(key)) this.#replaceMembers(holder, part, NONE, events)
     }
     for (const [key, membership] of wanted) {
       const part = holder.parts.get(key)
@@ -200,14 +200,6 @@ export class Groups {
     addEvent(events, 'leave', group.name, part.ifShown([...old]))
     addEvent(events, 'join', group.name, part.ifShown(joined))
     group.changed()
-  }
-
-  #empty(holder: NodeMemberships, part: NodeMembers, events: PgEvent[]): void {
-    const pids = [...part.bag]
-    holder.count(-pids.length)
-    this.#removePart(holder, part)
-    part.group.changed()
-    addEvent(events, 'leave', part.group.name, part.ifShown(pids))
   }
 
   #addPart(holder: NodeMemberships, key: unknown, name: Term): NodeMembers {
