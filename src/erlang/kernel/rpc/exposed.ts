@@ -123,11 +123,8 @@ export class ExposedRegistry {
     }
 
     for (const [name, arity, entry] of added) this.#add(module, name, arity, entry)
-    let closed = false
     const close = async (): Promise<void> => {
-      if (closed) return
-      closed = true
-      for (const [name, arity] of added) this.#remove(module, name, arity)
+      for (const [name, arity] of added.splice(0)) this.#remove(module, name, arity)
     }
     return { module, close, [Symbol.asyncDispose]: close }
   }

@@ -227,7 +227,7 @@ export class RpcRunner implements NodeService {
         return undef([this.#undefinedFrame(call), ...applyFrames])
       }
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
-      if (applied instanceof UnknownFun) {
+      if ('fun' in applied) {
         this.#undefinedCalls.reportClosure(application.caller, applied.fun)
         return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
       }
@@ -236,27 +236,17 @@ export class RpcRunner implements NodeService {
   }
 }
 
-/** A closure of a BEAM module. Its code is not on this node. */
-class UnknownFun {
-  readonly fun: Fun
-  readonly args: readonly Term[]
-
-  constructor(fun: Fun, args: readonly Term[]) {
-    this.fun = fun
-    this.args = args
-  }
-}
+/** What `erlang:apply` calls: a named function, or a closure of a BEAM module, whose code is not on this node. */
+type Applied = Pick<RpcInvocation, 'module' | 'name' | 'args'> | { readonly fun: Fun; readonly args: readonly Term[] }
 
 /** Reads the arguments of `erlang:apply/2,3`. */
-function parseApply(
-  given: readonly Term[],
-): Pick<RpcInvocation, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
+function parseApply(given: readonly Term[]): Applied | 'badarg' | undefined {
   const args = given.at(-1)
   if (!isList(args)) return given.length === 3 ? 'badarg' : undefined
   if (given.length === 3) return { module: given[0], name: given[1], args }
   const fun = given[0]
   if (given.length !== 2) return undefined
-  if (fun instanceof Fun) return new UnknownFun(fun, args)
+  if (fun instanceof Fun) return { fun, args }
   if (!(fun instanceof ExternalFun) || fun.arity !== args.length) return undefined
   return { module: fun.module, name: fun.function, args }
 }

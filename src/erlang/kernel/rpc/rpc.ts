@@ -375,9 +375,7 @@ export class Rpc implements NodeService {
     const stop = new AbortController()
 
     pending.abandon = () => stop.abort()
-    const { terms } = pending
-    const limits = { timeout: Number.POSITIVE_INFINITY, signal: stop.signal }
-    const options = terms === undefined ? limits : { ...limits, terms }
+    const options = { timeout: Number.POSITIVE_INFINITY, signal: stop.signal, terms: pending.terms }
 
     const request = tuple(atom('call'), module, name, args, USER)
     this.#core.processes.call({ name: REX, node: peer }, request, options).then(

@@ -1,5 +1,4 @@
 import type { SpawnRequest } from '../../link/control-reader.ts'
-import type { LinkSender } from '../../link/link-sender.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import { readTraceToken } from '../../process/call-trace.ts'
 import { SPAWN_LINKED, SPAWN_MONITORED } from '../../process/remote-spawn.ts'
@@ -39,31 +38,23 @@ export class SpawnRequests implements NodeService {
   spawnRequest(peer: Atom, request: SpawnRequest): void {
     const send = this.#core.peers.linkTo(peer)?.send
     if (send === undefined) return
-    if (request.refused) return this.#refuse(send, request, SYSTEM_LIMIT)
+    const refuse = (reason: Atom): void => void send.spawnReply(request.id, request.from, 0, reason)
+    if (request.refused) return refuse(SYSTEM_LIMIT)
     const options = readSpawnOptions(request.options)
-    if (options === undefined) return this.#refuse(send, request, BADOPT)
+    if (options === undefined) return refuse(BADOPT)
 
-    const monitor = options.monitor ? request.id : undefined
-    const pid = this.#start(peer, request, { link: options.link, monitor })
-    if (pid === undefined) return this.#refuse(send, request, SYSTEM_LIMIT)
+    const { application, body, ...more } = this.#read(peer.name, request)
+    const ties = { link: options.link, monitor: options.monitor ? request.id : undefined, ...more }
+    let pid: Pid | undefined
+    try {
+      pid = this.#runner.start(application, ties, body)
+    } catch {
+      // The node is closing.
+    }
+    if (pid === undefined) return refuse(SYSTEM_LIMIT)
 
     const flags = (options.link ? SPAWN_LINKED : 0) | (options.monitor ? SPAWN_MONITORED : 0)
     send.spawnReply(request.id, request.from, flags, pid)
-  }
-
-  /** Returns undefined when no more processes can be spawned. */
-  #start(peer: Atom, request: SpawnRequest, ties: RunnerRelations): Pid | undefined {
-    const { application, body, ...more } = this.#read(peer.name, request)
-    try {
-      return this.#runner.start(application, { ...ties, ...more }, body)
-    } catch {
-      // The node is closing.
-      return undefined
-    }
-  }
-
-  #refuse(send: LinkSender, { id, from }: SpawnRequest, reason: Atom): void {
-    send.spawnReply(id, from, 0, reason)
   }
 
   /** Determines which function to call and how its process returns the result. */
@@ -108,7 +99,6 @@ export interface SpawnRequestOptions {
 
 const LINK = atom('link')
 const MONITOR = atom('monitor')
-const SIZE = 'size'
 const HEAP_FLAGS = ['kill', 'error_logger', 'include_shared_binaries']
 
 /**
@@ -131,9 +121,9 @@ const TUNING_OPTIONS: ReadonlyMap<Atom, (value: Term) => boolean> = new Map<Atom
  * (`reply`, `reply_tag`, options of the monitor) are never sent.
  */
 export function readSpawnOptions(given: Term): SpawnRequestOptions | undefined {
-  if (!Array.isArray(given) || isTuple(given)) return undefined
+  if (!isList(given)) return undefined
   let [link, monitor] = [false, false]
-  for (const option of given as readonly Term[]) {
+  for (const option of given) {
     if (option === LINK) link = true
     else if (option === MONITOR) monitor = true
     else if (!isTuple(option) || option.length !== 2 || !isAtom(option[0])) return undefined
@@ -153,10 +143,7 @@ function isSize(value: Term): boolean {
 /** `#{size := Size, kill => boolean(), …}`. */
 function isHeapLimit(value: Term): boolean {
   if (!isMapLike(value)) return false
-  const pairs = [...entries(value)]
-  const isEntry = ([key, of]: [Term, Term]): boolean => {
-    const name = isAtom(key) ? key.name : key
-    return name === SIZE ? isSize(of) : HEAP_FLAGS.includes(name as string) && typeof of === 'boolean'
-  }
-  return pairs.every(isEntry) && pairs.some(([key]) => (isAtom(key) ? key.name : key) === SIZE)
+  const fields = new Map(Array.from(entries(value), ([key, of]) => [isAtom(key) ? key.name : key, of]))
+  const isFlag = (name: Term, of: Term): boolean => HEAP_FLAGS.includes(name as string) && typeof of === 'boolean'
+  return isSize(fields.get('size')) && [...fields].every(([name, of]) => name === 'size' || isFlag(name, of))
 }
