@@ -1,8 +1,8 @@
 import { withoutUndefined } from '../base/options.ts'
 import { dns, dnsSrv, erlangHosts, gossip, kubernetes, localEpmd, postgres, staticNodes } from '../cluster/index.ts'
-import { equal, isAtom, parse, type Term } from '../erlang/term/index.ts'
+import { equal, isAtom, parse } from '../erlang/term/index.ts'
 import type { StartOptions } from '../start/start-options.ts'
-import { ConfigError, withSource } from './config-error.ts'
+import { withSource } from './config-error.ts'
 import { type Setting, Settings } from './setting.ts'
 
 /**
@@ -20,32 +20,27 @@ function toTopology(topology: Setting): LibclusterTopology {
   if (strategy === undefined) throw topology.invalid("a topology with {strategy, 'Elixir.Cluster.Strategy…'}")
 
   for (const [key, setting] of settings) {
-    if (Object.hasOwn(DEFAULTS, key) && setting.term !== null && !isDefault(key, setting.term)) {
-      const message = `${setting.path}: only libcluster's default is supported: Tsunagi manages connections itself`
-      throw new ConfigError(setting.source, message, { option: setting.path, value: setting.term })
-    }
+    if (!Object.hasOwn(DEFAULTS, key) || setting.term === null) continue
+    if (equal(setting.term, parse(DEFAULTS[key] as string))) continue
+    throw setting.refused("only libcluster's default is supported: Tsunagi manages connections itself", setting.term)
   }
 
-  const name = strategyName(strategy.term)
+  const name = isAtom(strategy.term) ? strategy.term.name : ''
   const reason = unsupported[name]
   if (reason !== undefined) {
-    const message = `${strategy.path}: ${name} is not supported: ${reason}. You can also write your own strategy with custom()`
-    throw new ConfigError(strategy.source, message, { option: strategy.path, value: strategy.term })
+    const problem = `${name} is not supported: ${reason}. You can also write your own strategy with custom()`
+    throw strategy.refused(problem, strategy.term)
   }
 
   const translate = translations[name]
-  if (translate === undefined) {
-    const known = Object.keys(translations).join(', ')
-    throw strategy.invalid(`one of ${known}`)
-  }
+  if (translate === undefined) throw strategy.invalid(`one of ${Object.keys(translations).join(', ')}`)
 
   const config = settings.get('config')?.properties() ?? new Settings()
   for (const [key, { term }] of config) if (term === null) config.delete(key)
   const made = withSource(topology.source, () => translate(config), `${topology.path}.config`)
-  for (const [key, { path, source, term }] of config) {
+  for (const [key, setting] of config) {
     if (UNSUPPORTED_OPTIONS[name]?.includes(key) !== true) continue
-    const message = `${path}: this option of ${name} is not supported`
-    throw new ConfigError(source, message, { option: path, value: term })
+    throw setting.refused(`this option of ${name} is not supported`, setting.term)
   }
   return made
 }
@@ -68,15 +63,6 @@ const DEFAULTS: Readonly<Record<string, string>> = {
   list_nodes: '{erlang, nodes, [connected]}',
 }
 
-function isDefault(key: string, term: Term): boolean {
-  const given = DEFAULTS[key]
-  return given !== undefined && equal(term, parse(given))
-}
-
-function strategyName(term: Term): string {
-  return isAtom(term) ? term.name : ''
-}
-
 export type LibclusterTopologies = NonNullable<StartOptions['topologies']>
 export type LibclusterTopology = LibclusterTopologies[string]
 
@@ -84,39 +70,20 @@ type Translation = (config: Settings) => LibclusterTopology
 
 /** libcluster's strategies. The defaults match, except that Tsunagi repeats lookups that libcluster runs only once. */
 export const translations: Readonly<Record<string, Translation>> = {
-  'Elixir.Cluster.Strategy.Epmd': (config) => {
-    const interval = takeInterval(config, 'timeout')
-    const hosts = config.take('hosts')?.nodes() ?? []
-    return { strategy: staticNodes(hosts), ...interval }
-  },
+  'Elixir.Cluster.Strategy.Epmd': (config) =>
+    polled(config, staticNodes(config.take('hosts')?.nodes() ?? []), 'timeout'),
   'Elixir.Cluster.Strategy.LocalEpmd': () => ({ strategy: localEpmd() }),
-  'Elixir.Cluster.Strategy.ErlangHosts': (config) => ({ strategy: erlangHosts(), ...takeInterval(config, 'timeout') }),
+  'Elixir.Cluster.Strategy.ErlangHosts': (config) => polled(config, erlangHosts(), 'timeout'),
   'Elixir.Cluster.Strategy.Gossip': (config) => ({ strategy: gossip(gossipOptions(config)) }),
-  'Elixir.Cluster.Strategy.DNSPoll': (config) => ({
-    strategy: dns({
-      query: config.take('query')?.text() ?? '',
-      ...withoutUndefined({ basename: config.take('node_basename')?.text() }),
-    }),
-    ...takeInterval(config, 'polling_interval'),
-  }),
-  'Elixir.Cluster.Strategy.Kubernetes': (config) => ({
-    strategy: kubernetes(kubernetesOptions(config)),
-    ...takeInterval(config, 'polling_interval'),
-  }),
-  'Elixir.Cluster.Strategy.Kubernetes.DNS': (config) => ({
-    strategy: dns({
-      query: config.take('service')?.text() ?? '',
-      ...withoutUndefined({ basename: config.take('application_name')?.text() }),
-    }),
-    ...takeInterval(config, 'polling_interval'),
-  }),
+  'Elixir.Cluster.Strategy.DNSPoll': (config) => polled(config, dns(dnsOptions(config, 'query', 'node_basename'))),
+  'Elixir.Cluster.Strategy.Kubernetes': (config) => polled(config, kubernetes(kubernetesOptions(config))),
+  'Elixir.Cluster.Strategy.Kubernetes.DNS': (config) =>
+    polled(config, dns(dnsOptions(config, 'service', 'application_name'))),
   'Elixir.Cluster.Strategy.Kubernetes.DNSSRV': (config) => {
-    const service = `${config.take('service')?.text() ?? ''}.${config.take('namespace')?.text() ?? 'default'}`
-    const query = `${service}.svc.${process.env.CLUSTER_DOMAIN || 'cluster.local.'}`
-    return {
-      strategy: dnsSrv({ query, ...withoutUndefined({ basename: config.take('application_name')?.text() }) }),
-      ...takeInterval(config, 'polling_interval'),
-    }
+    const { query: service, basename } = dnsOptions(config, 'service', 'application_name')
+    const namespace = config.take('namespace')?.text() ?? 'default'
+    const query = `${service}.${namespace}.svc.${process.env.CLUSTER_DOMAIN || 'cluster.local.'}`
+    return polled(config, dnsSrv({ query, basename }))
   },
   'Elixir.LibclusterPostgres.Strategy': (config) => ({ strategy: postgres(postgresOptions(config)) }),
 }
@@ -125,6 +92,10 @@ export const translations: Readonly<Record<string, Translation>> = {
 export const unsupported: Readonly<Record<string, string>> = {
   'Elixir.Cluster.Strategy.Rancher':
     "it needs the metadata service of Rancher 1, which no longer exists. For Rancher 2, use 'Elixir.Cluster.Strategy.Kubernetes'",
+}
+
+function dnsOptions(config: Settings, queryKey: string, basenameKey: string) {
+  return { query: config.take(queryKey)?.text() ?? '', basename: config.take(basenameKey)?.text() }
 }
 
 function gossipOptions(config: Settings) {
@@ -170,15 +141,18 @@ function postgresOptions(config: Settings) {
   })
   // `postgres` rejects a missing channel, and its error names `channel_name`.
   const channel = config.take('channel_name')?.text() as string
-  const heartbeatInterval = config.take('heartbeat_interval')?.integer(1, 2 ** 31)
-  return { connection, channel, ...withoutUndefined({ heartbeatInterval }) }
+  return { connection, channel, heartbeatInterval: config.take('heartbeat_interval')?.integer(1, 2 ** 31) }
 }
 
 /**
- * libcluster uses `infinity` for lists that never change. Repeating the lookup does no harm, so the default interval
- * applies.
+ * Adds the interval under `key` to a strategy. libcluster uses `infinity` for lists that never change. Repeating the
+ * lookup does no harm, so the default interval applies.
  */
-function takeInterval(config: Settings, key: string): { interval?: number } {
+function polled(
+  config: Settings,
+  strategy: LibclusterTopology['strategy'],
+  key = 'polling_interval',
+): LibclusterTopology {
   const interval = config.take(key)?.time()
-  return interval === undefined || interval === Number.POSITIVE_INFINITY ? {} : { interval }
+  return interval === undefined || interval === Number.POSITIVE_INFINITY ? { strategy } : { strategy, interval }
 }

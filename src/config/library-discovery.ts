@@ -1,10 +1,10 @@
 // The discovery settings of gen_cluster and KantanCluster.
 import { dns, dnsSrv, epmd, localEpmd, staticNodes } from '../cluster/index.ts'
-import { isAtom, isTuple, type Term } from '../erlang/term/index.ts'
+import { isAtom, isTuple } from '../erlang/term/index.ts'
 import type { StartOptions } from '../start/start-options.ts'
 import { withSource } from './config-error.ts'
 import { libclusterTopologies, type LibclusterTopology as TopologyOptions } from './libcluster.ts'
-import { Setting, Settings } from './setting.ts'
+import { type Setting, Settings } from './setting.ts'
 
 /** Removes the settings that it uses, and adds nested ones that it leaves out to `unused`. */
 type Reader = (settings: Settings, unused: Setting[]) => StartOptions
@@ -39,7 +39,7 @@ export function pathsOf(settings: Iterable<Setting>): string[] {
 /** Source: KantanCluster's README for 0.3, which has `connect_to`, and its 0.5 application, which has `topologies`. */
 function readKantanCluster(settings: Settings): StartOptions {
   const [peers, topologies] = [settings.take('connect_to'), settings.take('topologies')]
-  const list = peers && isAtom(peers.term) ? new Setting(peers.source, peers.path, [peers.term]) : peers
+  const list = peers && isAtom(peers.term) ? peers.with([peers.term]) : peers
   return {
     ...(list && { connectTo: list.nodes() }),
     ...(topologies && { topologies: libclusterTopologies(topologies) }),
@@ -74,8 +74,7 @@ function toTopology(discovery: Setting, unused: Setting[]): TopologyOptions {
 function takeEpmdAll(settings: Settings): TopologyOptions {
   const hosts = settings.take('hosts')
   if (hosts === undefined) return { strategy: localEpmd() }
-  const toAddress = (term: Term): string => new Setting(hosts.source, hosts.path, term).address()
-  return { strategy: epmd(hosts.list('a list of hosts').map(toAddress)) }
+  return { strategy: epmd(hosts.list('a list of hosts').map((term) => hosts.with(term).address())) }
 }
 
 function takeDns(module: string, settings: Settings): TopologyOptions {
@@ -95,7 +94,7 @@ function takeDns(module: string, settings: Settings): TopologyOptions {
 
 /** One half of a `{Module, Config}` tuple. */
 function element(setting: Setting, index: 0 | 1): Setting {
-  const { source, path, term } = setting
+  const { term } = setting
   if (!isTuple(term) || term.length !== 2) throw setting.invalid('{Module, Config}')
-  return new Setting(source, path, term[index] as Term)
+  return setting.with(term[index])
 }

@@ -23,6 +23,16 @@ export class Setting {
     this.term = term
   }
 
+  /** A part of this setting, or another form of it. */
+  with(term: Term, path = this.path): Setting {
+    return new Setting(this.source, path, term)
+  }
+
+  /** Creates the error for a setting that cannot be used. Pass its `value` unless that may be a secret. */
+  refused(problem: string, value?: Term): ConfigError {
+    return new ConfigError(this.source, `${this.path}: ${problem}`, { option: this.path, value })
+  }
+
   /** Creates the error for an invalid value. */
   invalid(expected: string): ConfigError {
     const option = this.path
@@ -69,7 +79,7 @@ export class Setting {
     const what = "a list of nodes such as ['a@host']"
     return this.list(what).map((term, i) => {
       if (isAtom(term) && term.name.includes('@')) return term.name
-      throw new Setting(this.source, `${this.path}[${i}]`, term).invalid("an atom with a node's name such as 'a@host'")
+      throw this.with(term, `${this.path}[${i}]`).invalid("an atom with a node's name such as 'a@host'")
     })
   }
 
@@ -78,7 +88,9 @@ export class Setting {
     const { term } = this
     if (typeof term === 'string') return term
     if (isAtom(term)) return term.name
-    return charlistToString(term) ?? raise(this.invalid('a string'))
+    const text = charlistToString(term)
+    if (text === undefined) throw this.invalid('a string')
+    return text
   }
 
   /** An IP address: a string, `{127,0,0,1}`, or a tuple of eight numbers for IPv6. */
@@ -96,8 +108,8 @@ export class Setting {
   parameters(): Settings {
     const found = new Settings()
     for (const entry of this.list('a list of {Key, Value}')) {
-      for (const [key, setting] of new Setting(this.source, this.path, [entry]).properties()) {
-        if (found.has(key)) throw duplicate(setting)
+      for (const [key, setting] of this.with([entry]).properties()) {
+        if (found.has(key)) throw setting.refused(DUPLICATE)
         found.set(key, setting)
       }
     }
@@ -110,9 +122,7 @@ export class Setting {
     if (typeof term !== 'object' || term === null || Object.getPrototypeOf(term) !== Object.prototype) {
       throw this.invalid('a map with atom keys')
     }
-    return new Settings(
-      Object.entries(term).map(([key, value]) => [key, new Setting(this.source, `${this.path}.${key}`, value)]),
-    )
+    return new Settings(Object.entries(term).map(([key, value]) => [key, this.with(value, `${this.path}.${key}`)]))
   }
 
   /** `[{Key, Value}]`; if a key is repeated, the last value wins. */
@@ -122,15 +132,13 @@ export class Setting {
     for (const entry of this.list(what)) {
       const key = isTuple(entry) && entry.length === 2 ? entry[0] : undefined
       if (!isAtom(key) || !isTuple(entry)) throw this.invalid(what)
-      found.set(key.name, new Setting(this.source, `${this.path === '' ? '' : `${this.path}.`}${key.name}`, entry[1]))
+      found.set(key.name, this.with(entry[1], this.path === '' ? key.name : `${this.path}.${key.name}`))
     }
     return found
   }
 }
 
-export function duplicate({ source, path }: Setting): ConfigError {
-  return new ConfigError(source, `${path}: appears twice, which Erlang does not allow`, { option: path })
-}
+export const DUPLICATE = 'appears twice, which Erlang does not allow'
 
 /** Converts an Erlang string (a list of code points); undefined for any other term. */
 export function charlistToString(term: Term): string | undefined {
@@ -145,10 +153,6 @@ export function charlistToString(term: Term): string | undefined {
 
 function isNamed(term: Term, name: string): term is Atom {
   return isAtom(term) && term.name === name
-}
-
-function raise(error: Error): never {
-  throw error
 }
 
 /** Words that indicate a secret, in names and values. */

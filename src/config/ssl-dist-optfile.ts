@@ -1,14 +1,8 @@
 import { withoutUndefined } from '../base/options.ts'
+import type { TlsOptions, TlsRoleOptions, TlsSource, TlsVersion } from '../erlang/link/tls-options.ts'
 import { isAtom, isTuple, tuple } from '../erlang/term/index.ts'
-import type { StartOptions } from '../start/start-options.ts'
-import { ConfigError } from './config-error.ts'
 import { charlistToString, Setting, Settings } from './setting.ts'
 import { readTerm } from './sys-config.ts'
-
-type TlsSource = NonNullable<StartOptions['tls']>
-type TlsOptions = Exclude<TlsSource, () => unknown>
-type TlsRoleOptions = NonNullable<TlsOptions['server']>
-type TlsVersion = NonNullable<TlsRoleOptions['minVersion']>
 
 /** The only options that are ignored. They control renegotiation, sessions, logging and buffers, but not access. */
 const HARMLESS_OPTIONS = new Set([
@@ -66,7 +60,7 @@ const VERSIONS: Readonly<Record<string, TlsVersion>> = { 'tlsv1.2': 'TLSv1.2', '
 export async function readSslDistOptfile(path: string): Promise<TlsOptions> {
   const whole = new Setting(path, '', await readTerm(path, '[{server, […]}, {client, […]}]'))
   const roles = whole.properties()
-  const [server, client] = [readRole(roles.take('server')), readRole(roles.take('client'))]
+  const [server, client] = [readProplist(roles.take('server')), readProplist(roles.take('client'))]
   const own = { server: toRoleOptions(server, 'none'), client: toRoleOptions(client, 'peer') }
 
   const required = server.take('fail_if_no_peer_cert')?.boolean()
@@ -88,15 +82,10 @@ export async function loadOptfileTls(path: string): Promise<TlsSource> {
   return () => readSslDistOptfile(path)
 }
 
-function readRole(setting: Setting | undefined): Settings {
-  return setting === undefined ? new Settings() : readProplist(setting)
-}
-
 /** @throws ConfigError unless the setting makes no difference to who can connect, or how */
-function rejectLeftover(key: string, { source, path, term }: Setting): void {
-  if (HARMLESS_OPTIONS.has(key) || (key === 'crl_check' && term === false)) return
-  const reason = UNSUPPORTED[key] ?? 'correct its name, or remove it'
-  throw new ConfigError(source, `${path}: not supported: ${reason}`, { option: path })
+function rejectLeftover(key: string, setting: Setting): void {
+  if (HARMLESS_OPTIONS.has(key) || (key === 'crl_check' && setting.term === false)) return
+  throw setting.refused(`not supported: ${UNSUPPORTED[key] ?? 'correct its name, or remove it'}`)
 }
 
 function toRoleOptions(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleOptions {
@@ -113,19 +102,17 @@ function toRoleOptions(role: Settings, defaultVerify: 'peer' | 'none'): TlsRoleO
 }
 
 /** Follows OTP's `proplists`: an atom is short for `{Atom, true}`, and the first value of a key wins. */
-function readProplist(setting: Setting): Settings {
+function readProplist(setting: Setting | undefined): Settings {
+  if (setting === undefined) return new Settings()
   const whole = setting.list('a list of {Key, Value}').map((entry) => (isAtom(entry) ? tuple(entry, true) : entry))
   const pairs = whole.filter((entry) => isTuple(entry) && entry.length === 2).reverse()
-  return new Setting(setting.source, setting.path, pairs).properties()
+  return setting.with(pairs).properties()
 }
 
 function readVersions(setting: Setting | undefined): { minVersion?: TlsVersion; maxVersion?: TlsVersion } {
   if (setting === undefined) return {}
-  const found = setting.list("a list such as ['tlsv1.3', 'tlsv1.2']").flatMap((term) => {
-    const version = isAtom(term) ? VERSIONS[term.name] : undefined
-    return version === undefined ? [] : [version]
-  })
-  found.sort()
+  const listed = setting.list("a list such as ['tlsv1.3', 'tlsv1.2']").filter(isAtom)
+  const found = listed.flatMap(({ name }) => VERSIONS[name] ?? []).sort()
   const [minVersion, maxVersion] = [found[0], found.at(-1)]
   if (minVersion === undefined || maxVersion === undefined) throw setting.invalid("'tlsv1.2', 'tlsv1.3' or both")
   return { minVersion, maxVersion }

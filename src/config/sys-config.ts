@@ -9,17 +9,14 @@ import type { StartOptions } from '../start/start-options.ts'
 import { ConfigError } from './config-error.ts'
 import { libclusterTopologies } from './libcluster.ts'
 import { LIBRARIES, libraryDiscovery, pathsOf } from './library-discovery.ts'
-import { charlistToString, duplicate, mayBeSecret, Setting, Settings } from './setting.ts'
+import { charlistToString, DUPLICATE, mayBeSecret, Setting, Settings } from './setting.ts'
 
 type Applications = Map<string, Settings>
 
-interface IncludeContext {
-  readonly cwd: string
-  /** The number of nested includes. */
-  readonly depth: number
-}
-
+/** The most levels of nested includes. */
 const MAX_DEPTH = 10
+/** The applications that are read. Others can have parameters in any format. */
+const SECTIONS = ['kernel', 'libcluster', ...LIBRARIES]
 
 /**
  * Reads `kernel`'s distribution parameters and the discovery settings from an Erlang `sys.config`. The node is visible,
@@ -36,7 +33,7 @@ export async function readSysConfig(
   hasDiscovery: boolean,
 ): Promise<{ options: StartOptions; ignored: string[] }> {
   const applications: Applications = new Map()
-  await readInto(applications, path, { cwd, depth: 0 })
+  await readInto(applications, path, cwd, 0)
   const { options: kernel, ignored } = kernelOptions(applications.get('kernel') ?? new Settings())
   const setting = applications.get('libcluster')?.get('topologies')
   const topologies = setting && libclusterTopologies(setting)
@@ -61,18 +58,17 @@ export async function readSysConfig(
  * started because configuration files may call `Mix.env/0` and `Mix.target/0`.
  */
 export function conversionCommand(path: string): string {
-  const sections = ['kernel', 'libcluster', ...LIBRARIES].join(' ')
   const script = [
     'Mix.start()',
     'config = Config.Reader.read!(hd(System.argv()), env: Mix.env(), target: Mix.target())',
-    `text = :io_lib.format("~tp.~n", [Keyword.take(config, ~w(${sections})a)])`,
+    `text = :io_lib.format("~tp.~n", [Keyword.take(config, ~w(${SECTIONS.join(' ')})a)])`,
     'File.write!("sys.config", to_string(text))',
   ].join('; ')
   return `MIX_ENV=prod elixir -e '${script}' -- '${path.replaceAll("'", "'\\''")}'`
 }
 
 /** As in OTP, values in a file override values from files included earlier. */
-async function readInto(applications: Applications, path: string, { cwd, depth }: IncludeContext): Promise<void> {
+async function readInto(applications: Applications, path: string, cwd: string, depth: number): Promise<void> {
   if (depth > MAX_DEPTH) throw new ConfigError(path, `includes are nested more than ${MAX_DEPTH} levels deep`)
   const whole = new Setting(path, '', await readTerm(path, '[{kernel, […]}]'))
 
@@ -80,26 +76,18 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
   for (const entry of whole.list('a list, [{Application, Parameters}].')) {
     const included = charlistToString(entry)
     if (included !== undefined) {
-      await readInto(applications, findIncluded(included, dirname(path), cwd), { cwd, depth: depth + 1 })
+      await readInto(applications, findIncluded(included, dirname(path), cwd), cwd, depth + 1)
       continue
     }
 
-    if (!isTuple(entry) || entry.length !== 2)
-      throw new Setting(path, 'an entry', entry).invalid('{Application, Parameters}')
-    const [[application, parameters] = []] = new Setting(path, '', [entry]).properties()
-    if (application === undefined || parameters === undefined) continue
-    if (seen.has(application)) throw duplicate(parameters)
-    seen.add(application)
-
-    const known = applications.get(application) ?? new Settings()
-    for (const [key, setting] of readParameters(application, parameters)) known.set(key, setting)
-    applications.set(application, known)
+    if (!isTuple(entry) || entry.length !== 2) throw whole.with(entry, 'an entry').invalid('{Application, Parameters}')
+    for (const [application, section] of whole.with([entry]).properties()) {
+      if (seen.has(application)) throw section.refused(DUPLICATE)
+      seen.add(application)
+      if (!SECTIONS.includes(application)) continue
+      applications.set(application, new Settings([...(applications.get(application) ?? []), ...section.parameters()]))
+    }
   }
-}
-
-function readParameters(application: string, parameters: Setting): Settings {
-  // Other applications can have parameters in any format.
-  return ['kernel', 'libcluster', ...LIBRARIES].includes(application) ? parameters.parameters() : new Settings()
 }
 
 /** Looks in the folder of the including file, then in the working directory. Source: OTP's `application_controller`. */
