@@ -1,7 +1,8 @@
 import { EventEmitter, on } from 'node:events'
 import { describe, expect, it } from 'vitest'
+import { HOSTS_SCOPE } from '../../src/actors/protocol/wire.ts'
 import { Actor } from '../../src/index.ts'
-import { Log, range } from './hosts.ts'
+import { EVENTUALLY, Log, range } from './hosts.ts'
 import { startObservedHost } from './observed-host.ts'
 
 describe('a host', () => {
@@ -40,6 +41,27 @@ describe('a host', () => {
     await pass(35_000)
 
     expect(logged).toEqual([expect.stringContaining('class Renamed has stored actors')])
+  })
+
+  it('does not mistake a lost quorum for a renamed class, and checks again afterward', async () => {
+    const options = { store: { heartbeat: 200, lease: 1500 } }
+    const { cluster, node, logged, pass, passUntil } = await startObservedHost({ Log }, options)
+    const other = await passUntil(cluster.add())
+    await passUntil(other.hostActors({ Log }, options))
+    const [store] = node.stores()
+    const countHosts = () => node.pg(HOSTS_SCOPE).members('Log').length
+    await expect.poll(() => store?.status.voters?.length, EVENTUALLY).toBe(2)
+    for (const name of ['Log', 'Renamed']) await store?.put(`actor:${name}:a`, [1, null, null, [1], []])
+
+    cluster.partition([node])
+    await expect.poll(countHosts, EVENTUALLY).toBe(0)
+    await pass(35_000)
+    expect(logged).toEqual([])
+
+    await passUntil(cluster.heal())
+    await expect.poll(countHosts, EVENTUALLY).toBe(2)
+    await pass(35_000)
+    expect(logged).toEqual(range(2).map(() => expect.stringContaining('class Renamed has stored actors')))
   })
 
   it('lets a stream keep up with an actor that always has a commit pending', async () => {

@@ -50,10 +50,13 @@ export async function describeActor(core: StoreCore, host: ActorHost, address: s
   return { class: className, id, node, alarm, alarmFailures, activity: activity ?? null }
 }
 
-/** Warns once about each class that has stored actors but no host. It checks after the start and after hosts have left. */
+/**
+ * Warns once about each class that has stored actors but no host. It checks after this node has become a host, and after
+ * hosts have left.
+ */
 export function watchUnhostedClasses(
   core: StoreCore,
-  { clock, logger, node }: HostEnvironment,
+  { clock, hostLock, logger, node }: HostEnvironment,
   client: ActorClient,
 ): void {
   const reported = new Set<string>()
@@ -62,6 +65,8 @@ export function watchUnhostedClasses(
 
   async function check(): Promise<void> {
     for await (const name of findOtherClasses(core, isKnown)) {
+      // In an outage of the store, every host loses its lock and leaves its groups, so a missing host proves nothing.
+      if (hostLock(clock.now()) === undefined) return
       reported.add(name)
       logger.warn(
         { actor: name },
@@ -102,7 +107,10 @@ export function watchUnhostedClasses(
   }
 
   schedule()
-  client.scope.on('leave', schedule).on('join', forget)
+  client.scope.on('leave', schedule).on('join', (group, pids) => {
+    forget(group)
+    if (typeof group === 'string' && pids.some((pid) => pid.node === node.name)) schedule()
+  })
   core.onClose(() => {
     timer?.cancel()
     for (const name of reported) forget(name)
