@@ -90,7 +90,7 @@ export class StoreImpl extends EmittingValues implements Store {
     const { actorStore, clock: nodeClock, logger, limits, shutdown } = internalsOf(host)
     const clock = options.name === actorStore ? (nodeClock.fake?.heartbeats ?? nodeClock) : nodeClock
     const core = new StoreCore(options, clock)
-    const updates = new Updates(core, (data, message) => this.#warn(data, message))
+    const updates = new Updates(core)
     const computations = new Computations(core, (key, error) => this.#refreshFailed(key, error))
     super(core, computations, updates, '')
     this.#quorum = computations.quorum

@@ -122,7 +122,6 @@ export class MemoryEngine implements StoreEngine {
   readonly opening = undefined
   readonly hasData = false
   readonly isCurrent = true
-  readonly owner = 0
   readonly #cluster: MemoryCluster
   #closed = false
 

@@ -437,8 +437,6 @@ export interface StoreEngine extends Partial<EmbeddedMembers>, Partial<ServerMem
    * @throws the same errors as `submit`
    */
   increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined>
-  /** The {@link Entry.owner} of the ephemeral values that this node writes. */
-  readonly owner: number
   /**
    * Returns a value, or the lease to compute it.
    *

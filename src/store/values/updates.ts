@@ -44,12 +44,9 @@ export class Updates {
   /** For each key that is being updated, the updates that are waiting only for other updates. */
   readonly #queues = new Map<string, Update[]>()
   readonly #functions = new UpdateFunctions()
-  readonly #warn: (data: object, message: string) => void
-  #hasWarnedAboutOwner = false
 
-  constructor(core: StoreCore, warn: (data: object, message: string) => void) {
+  constructor(core: StoreCore) {
     this.#core = core
-    this.#warn = warn
     this.writes = new HeldWrites(core, this.#order, this.#functions)
     this.clears = new Clears(core, this.#order, this.writes)
     this.#host = {
@@ -284,10 +281,6 @@ export class Updates {
       const isMissing = current === undefined && isConflict(error) && (error as StoreError).current === undefined
       if (write === put || !isMissing) throw error
     }
-    // `expire` and `ttl: 'keep'` have kept the owner in every release.
-    if (keepsOwner && (last.keep === undefined || !update.hasOwnTtl || update.by !== undefined))
-      this.#checkOwner(key, current, engine.owner)
-
     const written = engine.read(key)
     const { staleAt, expiresAt } = written?.version.equals(version) ? written : toTimestamps(this.#core, lifetime)
     // The earlier results were superseded before being written, so their version must differ from the key's.
@@ -298,14 +291,6 @@ export class Updates {
       update.written = { value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt }
       update.resolve(update.written)
     }
-  }
-
-  /** An updated ephemeral key keeps its owner, although a program may expect the key to outlive that node. */
-  #checkOwner(key: string, { owner }: Entry, self: Entry['owner']): void {
-    if (self === undefined || owner === self || this.#hasWarnedAboutOwner) return
-    this.#hasWarnedAboutOwner = true
-    const what = `the updated key ${JSON.stringify(key)} is ephemeral, and is still deleted when the other node that owns it leaves`
-    this.#warn({ key }, `${what}. Use put() to make it permanent, or update() with \`ttl: 'keep'\` if that is intended`)
   }
 }
 

@@ -1,8 +1,6 @@
 /** @module-tag slow */
-// Increments that the engine applies, and updates of keys whose owner only the engine knows.
+// Increments that the engine applies.
 import { expect, it, vi } from 'vitest'
-import type { TsunagiNode } from '../../../src/index.ts'
-import { internalsOf } from '../../../src/node/internals.ts'
 import { storeInternals } from '../../../src/store/store-impl.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 
@@ -41,21 +39,5 @@ describeEveryEngine('updates', (open) => {
     expect((await Promise.all(nodes.stores.map((store) => store.increment('n')))).sort()).toEqual([1, 2, 3])
     await expect.poll(() => changes).toEqual(['n=1', 'n=2', 'n=3'])
     for (const submit of submits) expect(submit).not.toHaveBeenCalled()
-  })
-
-  it("warns once when a node updates another node's ephemeral key", async () => {
-    await using nodes = await open()
-    const [owner, updater] = nodes.stores
-    using warn = vi.spyOn(internalsOf(nodes.cluster.nodes[1] as TsunagiNode).logger, 'warn')
-    await updater.put('own', 1, { ephemeral: true })
-    await updater.update('own', () => 2)
-    await owner.put('seat', 1, { ephemeral: true })
-    await updater.update('seat', () => 2, { ttl: 'keep' })
-    await updater.expire('seat', 600_000)
-    expect(warn).not.toHaveBeenCalled()
-
-    await updater.update('seat', () => 3)
-    await updater.increment('seat')
-    expect(warn.mock.calls).toEqual([[expect.anything(), expect.stringContaining('"seat" is ephemeral')]])
   })
 })
