@@ -58,21 +58,42 @@ export async function findKeys(
   rules: KeySearchRules = {},
 ): Promise<KeyPage> {
   checkOptions(options)
-  const { filter } = options
+  const { after, filter, limit = 100, scan = 100_000 } = options
+  const { compare = compareKeys, isOutOfTime } = rules
   if (!core.gate.isOpen) await core.gate.wait({})
-  if (core.remote !== undefined) {
-    const search = new KeySearch(options, rules, filter ? await core.remote.get(filter) : undefined)
-    for await (const [key, entry] of core.scan('', false)) if (!search.offer(key, entry)) break
-    return search.page
+
+  // The exact match sorts first, so it appears only on the first page, and says nothing about where the next one starts.
+  const exact = filter ? await (core.remote?.get(filter) ?? core.live(filter)) : undefined
+  const first = exact !== undefined && after === undefined ? [toKeyInfo(filter as string, exact)] : []
+  const start = after === filter ? '' : (after ?? '')
+  const needle = filter?.toLowerCase()
+  const isMatch = (key: string): boolean => key > start && (needle === undefined || key.toLowerCase().includes(needle))
+
+  /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
+  let found: KeyInfo[] = []
+  let matches = first.length
+  const toPage = (whole: boolean): KeyPage => {
+    const keys = [...first, ...found.sort(compare)].slice(0, limit)
+    return { keys, more: Math.max(0, matches - limit), whole }
   }
 
-  const search = new KeySearch(options, rules, filter ? core.live(filter) : undefined)
-  let scanned = 0
-  for (const [key, entry] of core.table.entries()) {
-    if (!core.isExpired(entry) && !search.offer(key, entry)) break
-    if (++scanned % KEYS_PER_SLICE === 0) await yieldToEventLoop()
+  let [visited, scanned] = [0, 0]
+  for await (const entries of core.remote?.scan('', false) ?? [core.table.entries()]) {
+    for (const [text, entry] of entries) {
+      if (++visited % KEYS_PER_SLICE === 0) {
+        if (isOutOfTime?.()) return toPage(false)
+        await yieldToEventLoop()
+      }
+      if (core.isExpired(entry)) continue
+      if (++scanned > scan) return toPage(false)
+
+      const key = keyWithin('', text)
+      if (key === undefined || !isMatch(key) || (exact !== undefined && key === filter)) continue
+      matches++
+      if (found.push(toKeyInfo(key, entry)) >= 2 * limit + 1000) found = found.sort(compare).slice(0, limit)
+    }
   }
-  return search.page
+  return toPage(true)
 }
 
 function checkOptions(options: KeyPageOptions): void {
@@ -82,62 +103,6 @@ function checkOptions(options: KeyPageOptions): void {
   for (const name of ['limit', 'scan'] as const) {
     const count = options[name] ?? 0
     if (count !== Number.POSITIVE_INFINITY) integer(0, Number.MAX_SAFE_INTEGER)(count, name)
-  }
-}
-
-class KeySearch {
-  readonly #after: string | undefined
-  readonly #filter: string | undefined
-  /** The exact match for the filter. It sorts first, so it appears only on the first page. */
-  readonly #exact: KeyInfo | undefined
-  readonly #isFirstPage: boolean
-  readonly #limit: number
-  readonly #compare: (a: KeyInfo, b: KeyInfo) => number
-  readonly #isOutOfTime: KeySearchRules['isOutOfTime']
-  #scanBudget: number
-  #scanned = 0
-  /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
-  #found: KeyInfo[] = []
-  #matches = 0
-
-  /** @param exact the entry of the key that equals the filter */
-  constructor(
-    { after, filter, limit = 100, scan = 100_000 }: KeyPageOptions,
-    rules: KeySearchRules,
-    exact: Entry | undefined,
-  ) {
-    this.#compare = rules.compare ?? compareKeys
-    this.#isOutOfTime = rules.isOutOfTime
-    this.#after = after === filter ? undefined : after
-    this.#filter = filter?.toLowerCase()
-    this.#exact = exact && toKeyInfo(filter as string, exact)
-    this.#isFirstPage = after === undefined
-    this.#limit = limit
-    this.#scanBudget = scan
-  }
-
-  get page(): KeyPage {
-    const first = this.#exact !== undefined && this.#isFirstPage ? [this.#exact] : []
-    const keys = [...first, ...this.#found.sort(this.#compare)].slice(0, this.#limit)
-    return { keys, more: Math.max(0, this.#matches - this.#limit), whole: this.#scanBudget >= 0 }
-  }
-
-  /** Considers a live entry. Returns false if the search has already scanned its maximum number of keys. */
-  offer(text: string, entry: Entry): boolean {
-    if (++this.#scanned % KEYS_PER_SLICE === 0 && this.#isOutOfTime?.()) this.#scanBudget = 0
-    if (--this.#scanBudget < 0) return false
-
-    const key = keyWithin('', text)
-    if (key === undefined || (this.#after !== undefined && key <= this.#after)) return true
-    if (this.#filter !== undefined && !key.toLowerCase().includes(this.#filter)) return true
-    const isExact = key === this.#exact?.key
-    if (isExact && !this.#isFirstPage) return true
-
-    this.#matches++
-    if (!isExact) this.#found.push(toKeyInfo(key, entry))
-    if (this.#found.length >= 2 * this.#limit + 1000)
-      this.#found = this.#found.sort(this.#compare).slice(0, this.#limit + 1)
-    return true
   }
 }
 
