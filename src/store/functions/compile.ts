@@ -35,9 +35,11 @@ export interface Compilable extends CheckedSource {
  * @throws FunctionError `ERR_FUNCTION_SOURCE` if this version of Node.js does not support the syntax
  */
 export function compile(compilable: Compilable): CompiledFunction {
-  const { name, source } = compilable
+  const { imports, name, source } = compilable
+  // Code that is compiled at runtime belongs to no module and cannot import, so a function replaces each `import` keyword.
+  // Its name has the same length as the keyword, which preserves column numbers.
   const importer = unusedName(source)
-  const text = SOURCE_PREFIX + withImports(compilable, importer) + SOURCE_SUFFIX
+  const text = SOURCE_PREFIX + replaceAt(source, imports, 'import', importer) + SOURCE_SUFFIX
   try {
     const make = compileFunction(text, ['atom', 'tuple', '__name', importer], {
       filename: stackFileName(compilable),
@@ -55,18 +57,10 @@ export function stackFileName({ name, hash }: { readonly name: string; readonly 
   return `tsunagi:function/${encodeURIComponent(name)}@${hash.slice(0, 8)}.js`
 }
 
-/**
- * Replaces each `import` keyword with the name of a loader function, because code compiled at runtime belongs to no
- * module and cannot import. The name has the same length as the keyword, which preserves column numbers.
- */
-function withImports({ source, imports }: CheckedSource, importer: string): string {
-  let text = ''
-  let end = 0
-  for (const start of imports) {
-    text += source.slice(end, start) + importer
-    end = start + importer.length
-  }
-  return text + source.slice(end)
+/** Replaces the occurrences of `word` that start at the given offsets, which must be in ascending order. */
+export function replaceAt(source: string, offsets: readonly number[], word: string, replacement: string): string {
+  const starts = [0, ...offsets.map((offset) => offset + word.length)]
+  return starts.map((start, i) => source.slice(start, offsets[i])).join(replacement)
 }
 
 /** Returns a name that is as long as `import` and does not occur in the source. */

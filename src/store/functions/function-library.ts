@@ -24,7 +24,7 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { type CheckedSource, type CompiledFunction, compile, stackFileName } from './compile.ts'
 import { describeFunction, type FunctionDefinition, FunctionError } from './definition.ts'
 import { FunctionThreads } from './function-threads.ts'
-import { SourceChecker } from './source-checker.ts'
+import type { SourceChecker } from './source-checker.ts'
 
 /** The node on which functions run. */
 export interface FunctionContext {
@@ -81,6 +81,9 @@ interface Slot {
   calls: number
 }
 
+/** Shared, so that the definitions that wait for it continue in the order of their calls. */
+let checkerModule: Promise<typeof import('./source-checker.ts')> | undefined
+
 /**
  * Compiles and runs the functions of one node. Each version is compiled once. Running calls finish with the old
  * version, and later calls use the new one.
@@ -93,7 +96,6 @@ export class FunctionLibrary {
   readonly #own = new WeakMap<FunctionDefinition, Compiled>()
   readonly #threads: FunctionThreads
   #checker: SourceChecker | undefined
-  #loading: Promise<SourceChecker> | undefined
   #closed = false
 
   constructor(options: ResolvedFunctionOptions, context: FunctionContext) {
@@ -106,8 +108,9 @@ export class FunctionLibrary {
   async checker(): Promise<SourceChecker> {
     const { globals, imports } = this.#options
     const { functionBytes } = this.#context.limits
-    this.#loading ??= SourceChecker.load({ functionBytes, globals, imports: new Set(imports.keys()) })
-    this.#checker = await this.#loading
+    checkerModule ??= import('./source-checker.ts')
+    const { SourceChecker } = await checkerModule
+    this.#checker ??= new SourceChecker({ functionBytes, globals, imports: new Set(imports.keys()) })
     return this.#checker
   }
 

@@ -1,7 +1,10 @@
+// Load this module with `import()`. Most programs distribute no functions, and should not pay for the parsers.
+
 import { types } from 'node:util'
-import type { Expression, FunctionExpression, ImportExpression, Node, Program } from 'acorn'
+import { type Expression, type ImportExpression, type Node, type Program, parse, parseExpressionAt } from 'acorn'
+import { analyze } from 'eslint-scope'
 import { setLatest } from '../../base/maps.ts'
-import { type CheckedSource, SOURCE_PREFIX, SOURCE_SUFFIX } from './compile.ts'
+import { type CheckedSource, replaceAt, SOURCE_PREFIX, SOURCE_SUFFIX } from './compile.ts'
 import { FunctionError, hashSource, type SourceProblem, sourceError } from './definition.ts'
 import { isNameHelper } from './name-helper.ts'
 
@@ -26,7 +29,6 @@ const MAX_PROBLEMS = 100
  * from the enclosing scope. This is not a sandbox. A function that passes can do anything the application can.
  */
 export class SourceChecker {
-  readonly #parsers: Parsers
   readonly #rules: SourceRules
   readonly #allowedGlobals: ReadonlySet<string>
   /**
@@ -35,14 +37,9 @@ export class SourceChecker {
    */
   readonly #cache = new Map<string, CheckedSource>()
 
-  private constructor(parsers: Parsers, rules: SourceRules) {
-    this.#parsers = parsers
+  constructor(rules: SourceRules) {
     this.#rules = rules
     this.#allowedGlobals = new Set([...ALLOWED_GLOBALS, ...INJECTED_VARIABLES, ...rules.globals])
-  }
-
-  static async load(rules: SourceRules): Promise<SourceChecker> {
-    return new SourceChecker(await loadParsers(), rules)
   }
 
   /**
@@ -52,10 +49,7 @@ export class SourceChecker {
    */
   check(given: string | ((...args: never[]) => unknown), name?: string): CheckedSource {
     if (typeof given === 'string') this.#checkSize(given, name)
-    const extracted =
-      typeof given === 'string'
-        ? extractExpressionSource(this.#parsers, given)
-        : extractFunctionSource(this.#parsers, given)
+    const extracted = typeof given === 'string' ? extractExpressionSource(given) : extractFunctionSource(given)
     if ('problem' in extracted) throw sourceError(name, [extracted.problem], extracted.cause)
 
     const { source } = extracted
@@ -68,7 +62,7 @@ export class SourceChecker {
       const variables = error instanceof FunctionError ? error.problems.map(({ variable }) => variable) : []
       const helper = [...new Set(variables)].find((it) => it !== undefined && isNameHelper(given, it))
       if (helper === undefined) throw error
-      return this.#checkedSource(this.#rename(source, helper), name)
+      return this.#checkedSource(renameHelper(source, helper), name)
     }
   }
 
@@ -95,14 +89,18 @@ export class SourceChecker {
 
   #checkText(source: string, name: string | undefined): number[] {
     const problems: SourceProblem[] = []
-    const report = (position: number, message: string): void => {
-      if (problems.length < MAX_PROBLEMS)
-        problems.push({ message, ...lineAndColumn(source, position - SOURCE_PREFIX.length) })
+    const report: Report = (position, message, variable) => {
+      if (problems.length === MAX_PROBLEMS) return
+      problems.push({
+        message,
+        ...lineAndColumn(source, position - SOURCE_PREFIX.length),
+        ...(variable && { variable }),
+      })
     }
 
     let imports: number[]
     try {
-      const program = this.#parsers.acorn.parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, {
+      const program = parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, {
         ...WRAPPED_PARSER_OPTIONS,
         onComment: (_block, text, start) => checkComment(source, start, text, report),
       })
@@ -112,7 +110,7 @@ export class SourceChecker {
       }
       if (fn.generator === true) report(fn.start, 'it is a generator, but a call must return one value')
       imports = this.#checkNodes(fn, report)
-      this.#checkVariables(program, source, problems)
+      this.#checkVariables(program, report)
     } catch (error) {
       if (error instanceof SyntaxError || error instanceof RangeError) {
         throw sourceError(name, [syntaxProblem(error, 1)], error)
@@ -125,7 +123,7 @@ export class SourceChecker {
   }
 
   /** Checks the use of `this`, and imports. Not recursive, so that deeply nested sources cannot overflow the stack. */
-  #checkNodes(root: FunctionNode, report: (position: number, message: string) => void): number[] {
+  #checkNodes(root: FunctionNode, report: Report): number[] {
     const imports: number[] = []
     const open: [node: Node, outer: boolean][] = [[root, true]]
     for (let next = open.pop(); next !== undefined; next = open.pop()) {
@@ -141,7 +139,7 @@ export class SourceChecker {
     return imports.sort((a, b) => a - b)
   }
 
-  #checkImport(node: ImportExpression, report: (position: number, message: string) => void): void {
+  #checkImport(node: ImportExpression, report: Report): void {
     const { source, options } = node
     if (source.type !== 'Literal' || typeof source.value !== 'string') {
       report(node.start, 'the argument of `import()` is not a string literal')
@@ -151,46 +149,38 @@ export class SourceChecker {
     if (options != null) report(node.start, '`import()` with options')
   }
 
-  /** Renames a bundler's name helper to `__name`, which is one of the {@link INJECTED_VARIABLES} variables. */
-  #rename(source: string, helper: string): string {
-    const program = this.#parsers.acorn.parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, WRAPPED_PARSER_OPTIONS)
-    let text = ''
-    let end = 0
-    for (const { identifier } of this.#outerReferences(program)) {
-      if (identifier.name !== helper) continue
-      const start = (identifier as unknown as Node).start - SOURCE_PREFIX.length
-      text += `${source.slice(end, start)}__name`
-      end = start + helper.length
-    }
-    return text + source.slice(end)
-  }
-
-  /** Returns the references to free variables, in source order. */
-  #outerReferences(program: Program) {
-    const { globalScope } = this.#parsers.scope.analyze(program as never, {
-      ecmaVersion: 2025 as never,
-      sourceType: 'script',
-      ignoreEval: true,
-    })
-    const position = ({ identifier }: { identifier: unknown }): number => (identifier as Node).start
-    return (globalScope?.through ?? []).toSorted((a, b) => position(a) - position(b))
-  }
-
   /** Reports the free variables that the function is not allowed to use. */
-  #checkVariables(program: Program, source: string, problems: SourceProblem[]): void {
-    for (const reference of this.#outerReferences(program)) {
-      const { name } = reference.identifier
-      const written = reference.isWrite()
-      if (problems.length === MAX_PROBLEMS) return
-      if (this.#allowedGlobals.has(name) && !written) continue
-      const { start } = reference.identifier as unknown as Node
-      problems.push({
-        message: describeCapture(name, written),
-        ...lineAndColumn(source, start - SOURCE_PREFIX.length),
-        variable: name,
-      })
+  #checkVariables(program: Program, report: Report): void {
+    for (const { name, start, isWritten } of freeVariables(program)) {
+      if (isWritten || !this.#allowedGlobals.has(name)) report(start, describeCapture(name, isWritten), name)
     }
   }
+}
+
+/** Records a problem. `position` is an offset in the wrapped source. */
+type Report = (position: number, message: string, variable?: string) => void
+
+/** Renames a bundler's name helper to `__name`, which is one of the {@link INJECTED_VARIABLES}. */
+function renameHelper(source: string, helper: string): string {
+  const program = parse(SOURCE_PREFIX + source + SOURCE_SUFFIX, WRAPPED_PARSER_OPTIONS)
+  const offsets = freeVariables(program).flatMap(({ name, start }) =>
+    name === helper ? start - SOURCE_PREFIX.length : [],
+  )
+  return replaceAt(source, offsets, helper, '__name')
+}
+
+/** Returns the references to free variables, in source order. */
+function freeVariables(program: Program): { name: string; start: number; isWritten: boolean }[] {
+  const { globalScope } = analyze(program as never, {
+    ecmaVersion: 2025 as never,
+    sourceType: 'script',
+    ignoreEval: true,
+  })
+  const references = (globalScope?.through ?? []).map((reference) => {
+    const { name, start } = reference.identifier as unknown as Node & { name: string }
+    return { name, start, isWritten: reference.isWrite() }
+  })
+  return references.sort((a, b) => a.start - b.start)
 }
 
 function byPosition(a: SourceProblem, b: SourceProblem): number {
@@ -199,29 +189,15 @@ function byPosition(a: SourceProblem, b: SourceProblem): number {
 
 /** Whether an AST node's child has its own `this` binding, as in non-arrow functions and class bodies. */
 function bindsThis(node: Node, child: Node, root: Node): boolean {
-  switch (node.type) {
-    case 'FunctionExpression':
-    case 'FunctionDeclaration':
-      return node !== root
-    case 'PropertyDefinition':
-      return child === (node as Node & { value: Node | null }).value
-    case 'StaticBlock':
-      return true
-    default:
-      return false
-  }
+  if (node.type === 'PropertyDefinition') return child === (node as Node & { value: Node | null }).value
+  return node !== root && ['FunctionExpression', 'FunctionDeclaration', 'StaticBlock'].includes(node.type)
 }
 
 /**
  * Rejects HTML comments, which scripts and modules parse differently, and `//# sourceURL=`, which changes the file name
  * in stack traces.
  */
-function checkComment(
-  source: string,
-  start: number,
-  text: string,
-  report: (position: number, message: string) => void,
-): void {
+function checkComment(source: string, start: number, text: string, report: Report): void {
   const opening = source.slice(start - SOURCE_PREFIX.length).slice(0, 4)
   if (opening === '<!--' || opening.startsWith('-->')) report(start, 'an HTML comment')
   else if (/^[#@]\s*source(?:Mapping)?URL\b/.test(text)) report(start, 'a comment that changes the name of the source')
@@ -266,28 +242,28 @@ const NATIVE_CODE_PATTERN = /\{\s*\[native code\]\s*\}\s*$/
  * Returns the text of a function value as a function expression. Methods are converted to functions. The function's own
  * `toString` is not used, because it can return anything.
  */
-function extractFunctionSource(parsers: Parsers, fn: (...args: never[]) => unknown): Extracted {
+function extractFunctionSource(fn: (...args: never[]) => unknown): Extracted {
   if (types.isProxy(fn)) return failure('it is a Proxy, which has no source')
   const text = functionToString.call(fn)
   if (NATIVE_CODE_PATTERN.test(text))
     return failure('it is bound or built in and has no source: wrap it in another function')
-  const plain = extractExpressionSource(parsers, text)
+  const plain = extractExpressionSource(text)
   if ('source' in plain) return plain
-  return extractMethodSource(parsers, text) ?? plain
+  return extractMethodSource(text) ?? plain
 }
 
 /** Returns the text of the only function expression in a source, without parentheses and comments around it. */
-function extractExpressionSource({ acorn }: Parsers, text: string): Extracted {
+function extractExpressionSource(text: string): Extracted {
   if (text.trim() === '') return failure('it is empty')
   let node: Expression
   try {
-    node = acorn.parseExpressionAt(text, 0, { ...PARSER_OPTIONS, allowHashBang: false, preserveParens: true })
+    node = parseExpressionAt(text, 0, { ...PARSER_OPTIONS, allowHashBang: false, preserveParens: true })
   } catch (error) {
     return { problem: syntaxProblem(error), cause: error }
   }
 
   const rest = text.slice(node.end)
-  if (!isBlank(acorn, rest)) {
+  if (!isBlank(rest)) {
     const position = node.end + rest.length - rest.trimStart().length
     return failure('something follows the function', lineAndColumn(text, position))
   }
@@ -299,9 +275,9 @@ function extractExpressionSource({ acorn }: Parsers, text: string): Extracted {
 }
 
 /** Whether a string contains only comments and semicolons. */
-function isBlank(acorn: Parsers['acorn'], text: string): boolean {
+function isBlank(text: string): boolean {
   try {
-    return acorn.parse(text, PARSER_OPTIONS).body.every(({ type }) => type === 'EmptyStatement')
+    return parse(text, PARSER_OPTIONS).body.every(({ type }) => type === 'EmptyStatement')
   } catch {
     return false
   }
@@ -311,11 +287,11 @@ function isBlank(acorn: Parsers['acorn'], text: string): boolean {
  * Converts a method's source, `name(a) {}` or `async name(a) {}`, to a function expression. The function is anonymous,
  * because a method's name is not in scope in its body.
  */
-function extractMethodSource({ acorn }: Parsers, text: string): Extracted | undefined {
+function extractMethodSource(text: string): Extracted | undefined {
   const before = '({'
   let found: Node | undefined
   try {
-    const { body } = acorn.parse(`${before}${text}\n})`, PARSER_OPTIONS)
+    const { body } = parse(`${before}${text}\n})`, PARSER_OPTIONS)
     if (body.length !== 1 || body[0]?.type !== 'ExpressionStatement') return undefined
     found = body[0].expression
   } catch {
@@ -370,21 +346,7 @@ function lineAndColumn(text: string, position: number): { line: number; column: 
   return { line, column: position - start + 1 }
 }
 
-/** The packages that parse sources. */
-interface Parsers {
-  readonly acorn: typeof import('acorn')
-  readonly scope: typeof import('eslint-scope')
-}
-
-let loading: Promise<Parsers> | undefined
-
-/** Loads acorn and eslint-scope only when they are needed, because most programs do not distribute functions. */
-function loadParsers(): Promise<Parsers> {
-  loading ??= Promise.all([import('acorn'), import('eslint-scope')]).then(([acorn, scope]) => ({ acorn, scope }))
-  return loading
-}
-
-type FunctionNode = Pick<FunctionExpression, 'async' | 'generator' | 'params' | 'body'> & Node
+type FunctionNode = Node & { readonly generator: boolean }
 
 /** The function in a parsed `SOURCE_PREFIX + source + SOURCE_SUFFIX`. Undefined if there is anything else. */
 function onlyFunction(program: Program): FunctionNode | undefined {

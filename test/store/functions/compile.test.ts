@@ -3,7 +3,7 @@ import { compile, stackFileName } from '../../../src/store/functions/compile.ts'
 import { SourceChecker } from '../../../src/store/functions/source-checker.ts'
 import { errorOf } from './support.ts'
 
-const checker = await SourceChecker.load({ functionBytes: 10_000, globals: [], imports: new Set(['m', 'absent']) })
+const checker = new SourceChecker({ functionBytes: 10_000, globals: [], imports: new Set(['m', 'absent']) })
 const modules = new Map([['m', 'data:text/javascript,export const x = 7']])
 
 const made = (source: string, name = 'sum') => {

@@ -4,8 +4,8 @@ import { compile } from '../../../src/store/functions/compile.ts'
 import { SourceChecker } from '../../../src/store/functions/source-checker.ts'
 
 let checker: SourceChecker
-beforeAll(async () => {
-  checker = await SourceChecker.load({ functionBytes: 10_000, globals: [], imports: new Set() })
+beforeAll(() => {
+  checker = new SourceChecker({ functionBytes: 10_000, globals: [], imports: new Set() })
 })
 
 /** Minified code in which `n` is the name helper and `r` only resembles it. */

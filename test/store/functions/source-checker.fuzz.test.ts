@@ -8,7 +8,7 @@ import { seed } from '../../support/seed.ts'
 
 const runs = Number(process.env.TSUNAGI_FUZZ_RUNS ?? 5_000)
 
-const checker = await SourceChecker.load({ functionBytes: 4096, globals: [], imports: new Set() })
+const checker = new SourceChecker({ functionBytes: 4096, globals: [], imports: new Set() })
 
 const pieces = [
   '()',
@@ -94,7 +94,7 @@ it('a source either passes and compiles to one function, or is rejected with its
 })
 
 it('compiling a source does not run it', async () => {
-  const lax = await SourceChecker.load({ functionBytes: 4096, globals: ['process'], imports: new Set() })
+  const lax = new SourceChecker({ functionBytes: 4096, globals: ['process'], imports: new Set() })
   const before = process.title
   for (const text of ['(a = process.title = "x") => a', '() => { process.title = "x" }', 'function f() { f() }']) {
     expect(typeof compile({ ...lax.check(text), name: 'f', modules: new Map() })).toBe('function')

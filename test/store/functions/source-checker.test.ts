@@ -3,7 +3,7 @@ import { compile } from '../../../src/store/functions/compile.ts'
 import { SourceChecker } from '../../../src/store/functions/source-checker.ts'
 import { errorOf } from './support.ts'
 
-const checker = await SourceChecker.load({
+const checker = new SourceChecker({
   functionBytes: 10_000,
   globals: ['process'],
   imports: new Set(['node:path']),
