@@ -23,7 +23,7 @@ import { withTimeout } from '../../base/wait.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { type CheckedSource, type CompiledFunction, compile, stackFileName } from './compile.ts'
 import { describeFunction, type FunctionDefinition, FunctionError } from './definition.ts'
-import { FunctionThreads } from './function-threads.ts'
+import { FunctionThreads, type RunLimits } from './function-threads.ts'
 import type { SourceChecker } from './source-checker.ts'
 
 /** The node on which functions run. */
@@ -192,12 +192,7 @@ export class FunctionLibrary {
     if (slot !== undefined) slot.calls++
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
-      const limits = {
-        clock: this.#context.clock,
-        timeout: options?.timeout ?? this.#options.timeout,
-        signal: options?.signal,
-      }
-      return this.#withTimeout(name, options, (signal) => this.#threads.run(what, args, signal, limits))
+      return this.#withTimeout(name, options, (signal, limits) => this.#threads.run(what, args, signal, limits))
     }
 
     const result = fn(...args)
@@ -288,19 +283,14 @@ export class FunctionLibrary {
     })
   }
 
-  #withTimeout<T>(
-    name: string,
-    options: RunOptions | undefined,
-    work: (signal: AbortSignal) => Promise<T>,
-  ): Promise<T> {
+  #withTimeout<T>(name: string, options: RunOptions | undefined, work: TimedWork<T>): Promise<T> {
     const timeout = options?.timeout ?? this.#options.timeout
-    return withTimeout(
-      { timeout, clock: this.#context.clock, signal: options?.signal },
-      () => timedOut(name, timeout),
-      work,
-    )
+    const limits = { timeout, clock: this.#context.clock, signal: options?.signal }
+    return withTimeout(limits, `${describeFunction(name)} did not return`, (signal) => work(signal, limits))
   }
 }
+
+type TimedWork<T> = (signal: AbortSignal, limits: RunLimits) => Promise<T>
 
 function checkArguments(args: unknown): void {
   if (!Array.isArray(args)) throw new OptionError('args', args, 'an array of arguments')

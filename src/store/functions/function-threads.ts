@@ -1,9 +1,9 @@
 import { Worker } from 'node:worker_threads'
 import type { Clock } from '../../base/clock.ts'
-import { TsunagiError } from '../../base/errors.ts'
+import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
 import { threadPrograms } from '../../base/thread-programs.ts'
-import { abortable, deferred, withTimeout } from '../../base/wait.ts'
+import { abortable, type Deferred, deferred, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import { DEFAULT_MESSAGE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { decode, EncodeError, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
@@ -13,6 +13,8 @@ import { describeFunction, FunctionError } from './definition.ts'
 /** The maximum number of calls waiting for a thread. */
 const MAX_QUEUED_CALLS = 10_000
 const MAX_QUEUED_BYTES = 256 * 2 ** 20
+
+export type RunLimits = WaitOptions & { readonly clock: Clock }
 
 /** A pool of worker threads that run a node's functions. Threads start on demand and are replaced when they exit. */
 export class FunctionThreads {
@@ -37,12 +39,7 @@ export class FunctionThreads {
    * @throws any error from the function; EncodeError if an argument or the result cannot be encoded; FunctionError
    *   `ERR_FUNCTION_ENDED`; TsunagiError `ERR_LIMIT`, `ERR_CLOSED`
    */
-  async run(
-    what: Compilable,
-    args: readonly unknown[],
-    signal: AbortSignal,
-    limits: { readonly clock: Clock; readonly timeout: number; readonly signal: AbortSignal | undefined },
-  ): Promise<Term> {
+  async run(what: Compilable, args: readonly unknown[], signal: AbortSignal, limits: RunLimits): Promise<Term> {
     const encoded = encodeValue(args as readonly Term[], {}, true, DEFAULT_MESSAGE_LIMITS)
     const thread = await this.#acquire(signal, encoded.length)
     try {
@@ -50,7 +47,7 @@ export class FunctionThreads {
       signal.throwIfAborted()
       return await withTimeout(limits, `${describeFunction(what.name)} did not return`, () => thread.run(what, encoded))
     } catch (error) {
-      if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closedError()
+      if (this.#closed && hasCode(error, 'ERR_FUNCTION_ENDED')) throw closedError()
       throw error
     } finally {
       if (thread.isBusy) void thread.end()
@@ -140,11 +137,7 @@ export type ThreadReply =
   /** The result cannot be encoded as a term. */
   | { readonly type: 'invalid-result'; readonly message: string; readonly path: string }
 
-interface Call {
-  readonly name: string
-  readonly resolve: (value: Term) => void
-  readonly reject: (reason: unknown) => void
-}
+type Call = Deferred<Term> & { readonly name: string }
 
 const MiB = 1024 * 1024
 /** The size of a thread's cache of compiled functions. A full cache is cleared. */
@@ -153,7 +146,7 @@ const STACK_MIB = 4
 const YOUNG_GENERATION_MIB = 16
 
 /** A worker thread that runs functions, one call at a time. */
-export class FunctionThread {
+class FunctionThread {
   /** Resolves when the thread can run functions, or has exited. */
   readonly started: Promise<void>
   readonly #worker: Worker
@@ -163,7 +156,7 @@ export class FunctionThread {
   #ended = false
 
   /** @param onEnd called when the thread has exited, after any running call has been rejected */
-  constructor(memory: number, onEnd: (thread: FunctionThread) => void) {
+  constructor(memory: number, onEnd: () => void) {
     this.#worker = new Worker(threadPrograms.functions, {
       eval: true,
       name: 'tsunagi-function',
@@ -191,7 +184,7 @@ export class FunctionThread {
       const call = this.#take()
       call?.reject(this.#exitError(call.name))
       started.resolve()
-      onEnd(this)
+      onEnd()
     })
   }
 
@@ -219,11 +212,10 @@ export class FunctionThread {
     this.#compiled.add(key)
 
     const message: ThreadRequest = { key, what: known ? undefined : what, args, reset }
-    return new Promise((resolve, reject) => {
-      this.#call = { name: what.name, resolve, reject }
-      this.#worker.ref()
-      this.#worker.postMessage(message, [args.buffer])
-    })
+    this.#call = { name: what.name, ...deferred<Term>() }
+    this.#worker.ref()
+    this.#worker.postMessage(message, [args.buffer])
+    return this.#call.promise
   }
 
   /** Terminates the thread, even if it is in an infinite loop. Idempotent. */
@@ -299,7 +291,7 @@ export function describeThrown(value: unknown, depth = 0): Thrown {
 /**
  * Recreates an exception with its stack and code. Built-in errors keep their class; custom errors keep only the name.
  */
-export function restoreThrown(thrown: Thrown): unknown {
+function restoreThrown(thrown: Thrown): unknown {
   if (thrown.kind === 'term') return decode(thrown.bytes)
   if (thrown.kind === 'other') return new Error(`the function threw a value that is not a term: ${thrown.text}`)
 
