@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { pause, type WaitOptions, withTimeout } from '../../base/wait.ts'
-import type { EngineFactory, EngineOptions, ReadyOptions, StoreEngine } from '../engine/engine.ts'
+import type { EngineFactory, EngineOptions, Entry, ReadyOptions, StoreEngine } from '../engine/engine.ts'
 import { IMPORT_MARKER_KEY } from '../engine/service-keys.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 
@@ -15,6 +15,7 @@ interface GatedStore {
   readonly clock: Clock
   readonly closed: boolean
   closedError(): Error
+  peek(key: string): Entry | undefined
 }
 
 /**
@@ -48,9 +49,8 @@ export class DataGate {
   }
 
   get isImporting(): boolean {
-    const engine = this.#engine
-    if (engine.remote !== undefined) return this.#serverHasMarker === true
-    return (engine.peek === undefined ? engine.read(IMPORT_MARKER_KEY) : engine.peek(IMPORT_MARKER_KEY)) !== undefined
+    if (this.#engine.remote !== undefined) return this.#serverHasMarker === true
+    return this.#store.peek(IMPORT_MARKER_KEY) !== undefined
   }
 
   /** Records that this node has caught up. */
@@ -103,7 +103,6 @@ export class DataGate {
     if (this.isOpen) return
     this.rejectIfUnusable()
     if (this.#store.closed) throw this.#store.closedError()
-    if (this.#engine.failure !== undefined) throw this.#engine.failure
     const problem = `store.${method}() was called before the store ${this.#store.options.name} had its data`
     throw new TsunagiError('ERR_NOT_READY', `${problem}. Await store.ready() first, or use ${alternative}()`)
   }

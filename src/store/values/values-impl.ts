@@ -148,11 +148,11 @@ export class ValuesImpl implements Values {
         if (!isPlainObject(compute)) rejectGetArgument(compute)
         if (options !== NO_OPTIONS) rejectArgument(options, 'store.get()', 'Pass all options in one object')
         rejectUnknownOptions(compute, READ_OPTIONS)
-        return this.#get(key, undefined, compute)
+        return this.#get(key, undefined, compute) as Promise<T | undefined>
       }
       // A mistake must not depend on whether the key is there.
       if (options !== NO_OPTIONS) checkComputeOptions(this.#core, options)
-      return this.#get(key, compute, options)
+      return this.#get(key, compute as Compute | undefined, options) as Promise<T | undefined>
     } catch (error) {
       return Promise.reject(error)
     }
@@ -403,23 +403,14 @@ export class ValuesImpl implements Values {
     return held?.then((rest) => catchUpForRead(this.#core, rest)) ?? catchUpForRead(this.#core, options)
   }
 
-  #get<T extends Sendable>(
-    key: Key,
-    compute: Compute<T> | undefined,
-    options: ComputeOptions & ReadOptions,
-  ): Promise<T | undefined> {
-    if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
-    return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
+  #get(key: Key, compute: Compute | undefined, options: ComputeOptions & ReadOptions): Promise<Term> {
+    const text = this.#engineKey(key)
+    if (!checkReadOptions(options)) return this.#lookups.get(text, compute, options)
+    return this.#getConsistent(text, compute, options)
   }
 
-  async #getConsistent<T extends Sendable>(
-    key: Key,
-    compute: Compute<T> | undefined,
-    options: ComputeOptions & ReadOptions,
-  ): Promise<T | undefined> {
-    const text = this.#engineKey(key)
-    const rest = checkReadOptions(options) ? await this.#catchUpOn(text, options) : options
-    return this.#lookups.get(text, compute as Compute | undefined, rest) as Promise<T | undefined>
+  async #getConsistent(key: string, compute: Compute | undefined, options: ComputeOptions): Promise<Term> {
+    return this.#lookups.get(key, compute, await this.#catchUpOn(key, options))
   }
 
   /** Queues a read-modify-write operation behind earlier operations on the same key. */
