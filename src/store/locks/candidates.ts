@@ -2,8 +2,7 @@ import { createHash } from 'node:crypto'
 import { getOrAdd } from '../../base/maps.ts'
 import { PauseDetector } from '../../base/pause-detector.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
-import type { Version } from '../engine/version.ts'
-import { toFencingToken } from '../engine/version.ts'
+import { toFencingToken, type Version } from '../engine/version.ts'
 import { type QueuedCandidate, RoleQueue } from './role-queue.ts'
 
 /** The kinds of role. A role has one holder at a time, except for a lock with a `concurrency`. */
@@ -160,9 +159,10 @@ export class Candidates {
     const own = this.#localCandidates.get(key)
     if (own === undefined) return
     this.#localCandidates.delete(key)
-    this.#emit({ kind: 'delete', key })
+    this.actions.push({ kind: 'delete', key })
     // A leader must stop leading now, because its successor can start before the deletion is applied here.
-    if (this.#held.delete(key) && own.queue.startsWith('leader')) this.#emit({ kind: 'changed', queue: own.queue })
+    if (this.#held.delete(key) && own.queue.startsWith('leader'))
+      this.actions.push({ kind: 'changed', queue: own.queue })
   }
 
   /** Records that a candidate's key has been written. */
@@ -198,7 +198,7 @@ export class Candidates {
     const hasNewHead = roleQueue.candidates[0] !== first
     // Behind a head that shares the role, any change can admit another candidate.
     const isGranted = (hasNewHead || first?.concurrency !== 1) && this.#grant(queue, admitted)
-    if (hasNewHead && !isGranted) this.#emit({ kind: 'changed', queue })
+    if (hasNewHead && !isGranted) this.actions.push({ kind: 'changed', queue })
     return true
   }
 
@@ -313,7 +313,7 @@ export class Candidates {
     const own = this.#localCandidates.get(key)
     if (own === undefined) {
       // The candidate left while its key was being written.
-      if (version !== undefined && this.#isOwn(key)) this.#emit({ kind: 'delete', key })
+      if (version !== undefined && this.#isOwn(key)) this.actions.push({ kind: 'delete', key })
       return
     }
 
@@ -328,7 +328,7 @@ export class Candidates {
 
   #rejoin(key: string, own: LocalCandidate): void {
     own.state = 'joining'
-    this.#emit({ kind: 'put', key })
+    this.actions.push({ kind: 'put', key })
   }
 
   #grantAll(): void {
@@ -367,8 +367,8 @@ export class Candidates {
 
     own.state = 'holding'
     this.#held.add(key)
-    this.#emit({ kind: 'granted', key, fence: toFencingToken(version) })
-    this.#emit({ kind: 'changed', queue: own.queue })
+    this.actions.push({ kind: 'granted', key, fence: toFencingToken(version) })
+    this.actions.push({ kind: 'changed', queue: own.queue })
     return true
   }
 
@@ -379,19 +379,15 @@ export class Candidates {
   #renew(): void {
     if (this.#renewingSince !== undefined) return
     this.#renewingSince = this.#options.now()
-    this.#emit({ kind: 'renew' })
+    this.actions.push({ kind: 'renew' })
   }
 
   #lose(key: string, own: LocalCandidate, loss: LossReason): void {
     if (own.state !== 'holding') return
     own.state = 'lost'
     this.#held.delete(key)
-    this.#emit({ kind: 'lost', key, loss })
-    this.#emit({ kind: 'changed', queue: own.queue })
-  }
-
-  #emit(action: CandidateAction): void {
-    this.actions.push(action)
+    this.actions.push({ kind: 'lost', key, loss })
+    this.actions.push({ kind: 'changed', queue: own.queue })
   }
 }
 
@@ -400,10 +396,7 @@ export function queueId(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > MAX_NAME_LENGTH ? createHash('sha256').update(name).digest('hex') : name}`
 }
 
-/**
- * Reads the concurrency that follows a candidate's number in its key, as in `17/5`. Nodes up to version 1.0 never read
- * that part. Their own candidates have no concurrency and wait for the head of the queue, so they hold the role alone.
- */
+/** Reads the concurrency that follows a candidate's number in its key, as in `17/5`. */
 function parseConcurrency(key: string, queue: string): number {
   const start = ROLE_PREFIX.length + queue.length + 1
   const id = key.slice(start, key.indexOf('\0', start))

@@ -5,7 +5,7 @@ import { holdSingletonsUntil, LockScope } from '../values/lock-scope.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { RoleRequest } from './role-request.ts'
-import type { HoldOptions, LockHandle, Roles } from './roles.ts'
+import type { HoldOptions, LockHandle, Roles, TimedOutWait } from './roles.ts'
 
 const LOCK_TIMEOUTS = 'lock-timeouts'
 const DEFAULT_TIMEOUT_MS = 60_000
@@ -79,9 +79,7 @@ export class Locks {
     const gracePeriod = checkGracePeriod(options.gracePeriod ?? this.#defaultGracePeriod, 'gracePeriod')
 
     const store = this.#core.options.name
-    const onTimeout = (holder: string, waitedMs: number, holderCount: number): void => {
-      recordLockTimeout(this.#conditions, store, name, waitedMs, blame(holder, holderCount))
-    }
+    const onTimeout = (wait: TimedOutWait): void => recordLockTimeout(this.#conditions, store, name, wait)
     const use = (request: RoleRequest): Promise<T> => {
       if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${store} ${name}`)
       return run(request)
@@ -117,28 +115,19 @@ function toHandle(request: RoleRequest): LockHandle {
 }
 
 /** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
-function recordLockTimeout(conditions: Conditions, store: string, lock: string, timeoutMs: number, cause: Cause): void {
+function recordLockTimeout(conditions: Conditions, store: string, lock: string, wait: TimedOutWait): void {
+  const { holder, holderCount, waitedMs } = wait
+  // A full semaphore is not the fault of its oldest holder.
+  const isShared = holderCount > 1
   conditions.reportFailure({
     kind: LOCK_TIMEOUTS,
     subject: `${store} ${lock}`,
     message: `waits for the lock ${lock} keep timing out`,
-    ...cause,
-    ...timeoutTiming(timeoutMs),
+    reason: isShared ? `${holderCount} callers hold it` : `${holder} holds it`,
+    advice: isShared
+      ? 'Check that its holders finish, or raise the `timeout`. `tsunagi locks NODE` lists them.'
+      : 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
+    peer: isShared ? undefined : holder,
+    ...timeoutTiming(waitedMs),
   })
-}
-
-interface Cause {
-  readonly reason: string
-  readonly advice: string
-  readonly peer?: string
-}
-
-/** A full semaphore is not the fault of its oldest holder. */
-function blame(holder: string, holderCount: number): Cause {
-  if (holderCount > 1) {
-    const advice = 'Check that its holders finish, or raise the `timeout`. `tsunagi locks NODE` lists them.'
-    return { reason: `${holderCount} callers hold it`, advice }
-  }
-  const advice = 'Check that the function that holds the lock finishes. Restarting its node releases the lock.'
-  return { reason: `${holder} holds it`, advice, peer: holder }
 }

@@ -68,10 +68,13 @@ export interface HoldOptions extends WaitOptions {
   readonly gracePeriod?: number | undefined
 }
 
+/** `holder` is the node of the oldest holder. */
+export type TimedOutWait = { readonly holder: string; readonly holderCount: number; readonly waitedMs: number }
+
 interface HoldLimits extends HoldOptions {
   readonly timeout: number
   /** Called when the wait times out while a node holds the role. */
-  readonly onTimeout?: (holder: string, waitedMs: number, holderCount: number) => void
+  readonly onTimeout?: (wait: TimedOutWait) => void
   /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
   readonly awaitsRelease?: boolean
   /** Whether the application's own code runs under the role: see {@link Roles.stopApplication}. */
@@ -402,8 +405,9 @@ export class Roles {
 
     const { kind, name } = request
     const reportTimeout = (waitedMs: number): void => {
-      const node = this.holder(kind, name)?.node
-      if (node !== undefined) onTimeout?.(node, waitedMs, this.#candidates.admittedCount(kind, name))
+      const holder = this.holder(kind, name)?.node
+      if (holder !== undefined)
+        onTimeout?.({ holder, holderCount: this.#candidates.admittedCount(kind, name), waitedMs })
     }
     const timeoutError = (): Error => {
       if (timeout > 0) reportTimeout(timeout)
