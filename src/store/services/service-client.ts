@@ -49,7 +49,6 @@ export class ServiceClientImpl implements ServiceClient {
   readonly #scope: PgScope
   readonly #process: ServiceProcess
   readonly #id: string
-  readonly #view: CandidateView
   readonly #caller: ServiceCaller<Pid>
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
@@ -85,7 +84,6 @@ export class ServiceClientImpl implements ServiceClient {
       later: queueMicrotask,
     })
 
-    this.#view = candidateView(host, name)
     const find = (): void => this.#setInstance(this.#scope.members(name).at(-1))
     this.#scope.on('join', (group, pids) => {
       if (group === name) this.#setInstance(pids.at(-1))
@@ -122,7 +120,7 @@ export class ServiceClientImpl implements ServiceClient {
 
     const { clock, limits, terms } = internalsOf(this.#host)
     const payload = toPayload(request, terms, limits)
-    const handler = this.#view.blockingCall?.()
+    const handler = this.#candidate?.blockingCall()
     if (handler !== undefined) await this.#rejectDeadlock(handler)
 
     let number = 0
@@ -162,13 +160,14 @@ export class ServiceClientImpl implements ServiceClient {
     }
   }
 
-  /**
-   * Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell.
-   * Optional, so that applications' fakes do not need it.
-   */
+  get #candidate(): Candidate | undefined {
+    return candidates.get(this.#host)?.get(this.name)
+  }
+
+  /** Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell. */
   describeHolder(): string | undefined {
     const host = this.#host
-    const { role, roles } = this.#view
+    const { role = '', roles } = this.#candidate ?? {}
     const holder = roles?.holder('singleton', role)?.node
     if (roles === undefined || holder === undefined) return undefined
 
@@ -211,39 +210,24 @@ export interface TypedServiceClient<Request extends Sendable, Reply> extends Omi
 }
 
 /** What the clients on a node know from the store, while that node is a candidate to run their service. */
-interface CandidateView {
-  roles: Roles | undefined
+interface Candidate {
+  readonly roles: Roles
   /** The name of the service's singleton. */
-  role: string
+  readonly role: string
   /** See `CallProcessor.blockingCall`. */
-  blockingCall?: (() => Transaction | undefined) | undefined
+  blockingCall(): Transaction | undefined
 }
 
-const views = new WeakMap<LocalNode, Map<string, CandidateView>>()
-
-function candidateView(host: LocalNode, name: string): CandidateView {
-  const known = getOrAdd(views, host, () => new Map<string, CandidateView>())
-  return getOrAdd(known, name, () => ({ roles: undefined, role: '' }))
-}
+const candidates = new WeakMap<LocalNode, Map<string, Candidate>>()
 
 /**
  * Lets a node's calls to a service name the holder of its role when they time out, and keeps them from deadlocking the
  * service, until the returned function is called.
  */
-export function steerCalls(
-  host: LocalNode,
-  name: string,
-  roles: Roles,
-  role: string,
-  blockingCall: CandidateView['blockingCall'],
-): () => void {
-  const view = candidateView(host, name)
-  view.roles = roles
-  view.role = role
-  view.blockingCall = blockingCall
+export function steerCalls(host: LocalNode, name: string, candidate: Candidate): () => void {
+  const known = getOrAdd(candidates, host, () => new Map<string, Candidate>()).set(name, candidate)
   return () => {
-    view.roles = undefined
-    view.blockingCall = undefined
+    if (known.get(name) === candidate) known.delete(name)
   }
 }
 
