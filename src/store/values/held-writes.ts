@@ -86,11 +86,10 @@ export class HeldWrites {
     // The default timeout does not run out while a large store keeps loading.
     const checked: Submit<T> = (rest) =>
       gate.write(gate.holdsWrites && options.timeout === undefined ? options : rest, submit)
-    const join = (resolve: (result: T) => void, reject: (error: unknown) => void): void =>
-      new HeldWrite(this.#core, this.#order, { keys, kind, submit: checked, resolve, reject }).join({
-        ...options,
-        timeout,
-      })
+    const join = (resolve: (result: T) => void, reject: (error: unknown) => void): void => {
+      const init = { keys, kind, options: { ...options, timeout }, submit: checked, resolve, reject }
+      this.#order.add(new HeldWrite(this.#core, this.#order, init))
+    }
     const written = this.#core.pendingWrites.track(() => new Promise(join), UPDATE_WEIGHT)
 
     const forget = (): void => {
@@ -107,6 +106,7 @@ export class HeldWrites {
 type Submit<T> = (options: SubmitOptions) => Promise<T>
 
 interface HeldWriteInit<T> extends Omit<Operation, 'start'> {
+  readonly options: SubmitOptions & { readonly timeout: number }
   readonly submit: Submit<T>
   resolve(result: T): void
   reject(error: unknown): void
@@ -119,21 +119,19 @@ class HeldWrite<T> extends Pending<T> implements Operation {
   readonly #core: StoreCore
   readonly #order: KeyOrder
   readonly #submit: Submit<T>
-  #options: SubmitOptions = {}
-  #deadline = 0
+  readonly #options: SubmitOptions
+  readonly #deadline: number
   #isSubmitted = false
 
-  constructor(core: StoreCore, order: KeyOrder, { keys, kind, submit, resolve, reject }: HeldWriteInit<T>) {
+  constructor(core: StoreCore, order: KeyOrder, { keys, kind, options, submit, resolve, reject }: HeldWriteInit<T>) {
     super(resolve, reject)
     this.keys = keys
     this.kind = kind
     this.#core = core
     this.#order = order
     this.#submit = submit
-  }
 
-  join(options: SubmitOptions & { readonly timeout: number }): void {
-    const { clock } = this.#core
+    const { clock } = core
     const { signal, timeout } = options
     this.#options = options
     this.#deadline = clock.now() + timeout
@@ -144,7 +142,6 @@ class HeldWrite<T> extends Pending<T> implements Operation {
     }
     this.abortOn(signal)
     this.expireAfter(timeout, clock, timedOut, { keepAlive: true })
-    this.#order.add(this)
   }
 
   start(): void {
