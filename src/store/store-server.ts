@@ -6,7 +6,6 @@ import type { Process } from '../erlang/process/process.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atomName } from '../erlang/term/atom.ts'
 import { KEEPS_UNDEFINED_ATOMS } from '../erlang/term/decode.ts'
-import { EncodedTerm } from '../erlang/term/encoder.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
 import { withUndefinedAtoms } from '../erlang/term/json-values.ts'
 import { entries, envelope, isList, isMapLike } from '../erlang/term/term.ts'
@@ -15,6 +14,7 @@ import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { Durability, Entry } from './engine/engine.ts'
 import { encodeValue } from './engine/stored-entry.ts'
+import { verbatim } from './engine/value-snapshot.ts'
 import { Version } from './engine/version.ts'
 import type { FunctionsImpl } from './functions/functions.ts'
 import { type Key, keyText, namespacePrefix, scanNamespace } from './values/keys.ts'
@@ -283,8 +283,7 @@ export class StoreServer {
       const arg = isValue ? withUndefinedAtoms(given) : given
       if (typeof arg !== 'object') return arg
       const bytes = encodeValue(arg, this.#replyTerms, false)
-      if (!isValue) return decode(bytes, { ...terms, atoms: 'atoms' })
-      return new EncodedTerm(bytes.subarray(1), [], []) as unknown as Term
+      return isValue ? verbatim(bytes.subarray(1)) : decode(bytes, { ...terms, atoms: 'atoms' })
     })
   }
 

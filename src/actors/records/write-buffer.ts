@@ -1,6 +1,5 @@
-import { EncodedTerm } from '../../erlang/term/encoder.ts'
-import type { Term } from '../../erlang/term/index.ts'
 import type { Delete, Put } from '../../store/engine/engine.ts'
+import { verbatim } from '../../store/engine/value-snapshot.ts'
 
 /** Each write counts as this much more than its size, so that a limit on bytes also bounds the number of keys. */
 const WRITE_OVERHEAD_BYTES = 512
@@ -29,7 +28,7 @@ export class WriteBuffer {
   toWrites(prefix: string): (Put | Delete)[] {
     return Array.from(this.values, ([key, bytes]) => {
       if (bytes === undefined) return { kind: 'delete', key: prefix + key }
-      return { kind: 'put', key: prefix + key, value: new EncodedTerm(bytes, [], []) as unknown as Term }
+      return { kind: 'put', key: prefix + key, value: verbatim(bytes) }
     })
   }
 }

@@ -6,8 +6,6 @@
 // can resume, and no host starts the actor in the meantime.
 import { hasCode } from '../../base/errors.ts'
 import { pause } from '../../base/wait.ts'
-import { EncodedTerm } from '../../erlang/term/encoder.ts'
-import type { Term } from '../../erlang/term/index.ts'
 import {
   LAST_CHARACTER,
   MERGE_PREFIX,
@@ -16,6 +14,7 @@ import {
   TRASH_PREFIX,
 } from '../../store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../store/engine/engine.ts'
+import { verbatim } from '../../store/engine/value-snapshot.ts'
 import { hasData, newStorageId, parseRecord, recordWrite, valueBytes } from '../records/record-format.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 import type { ActorProblems } from '../runtime/problems.ts'
@@ -97,8 +96,7 @@ export class StorageMoves {
     let bytes = 0
     for (const [sourceKey, stored] of page) {
       const key = storagePrefix(storageId) + sourceKey.slice(start.length)
-      const value = new EncodedTerm(valueBytes(stored), [], []) as unknown as Term
-      if ((await read(key)) === undefined) writes.push({ kind: 'put', key, value })
+      if ((await read(key)) === undefined) writes.push({ kind: 'put', key, value: verbatim(valueBytes(stored)) })
       writes.push({ kind: 'delete', key: sourceKey })
       bytes += stored.bytes.length
       if (bytes >= MAX_BATCH_BYTES) break

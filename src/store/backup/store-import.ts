@@ -1,5 +1,4 @@
 import { describe, hasCode } from '../../base/errors.ts'
-import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
 import type { Applied, Delete, Put } from '../engine/engine.ts'
 import {
@@ -9,6 +8,7 @@ import {
   SERVICE_PREFIX,
   splitStateKey,
 } from '../engine/service-keys.ts'
+import { verbatim } from '../engine/value-snapshot.ts'
 import { toFencingToken, type Version } from '../engine/version.ts'
 import { type FunctionDefinition, readDefinition } from '../functions/definition.ts'
 import type { StoreCore } from '../values/store-core.ts'
@@ -192,8 +192,8 @@ export class StoreImport {
   async #pauseService(key: string): Promise<Version> {
     const head = await this.#core.readUnchecked(key)
     if (head !== undefined && isIncomplete(head.bytes)) return head.version
-    const { version } = await this.#submit([{ kind: 'put', key, value: verbatim(INCOMPLETE_HEAD), expected: 'absent' }])
-    return version
+    const value = verbatim(Buffer.from(INCOMPLETE_HEAD.subarray(1)))
+    return (await this.#submit([{ kind: 'put', key, value, expected: 'absent' }])).version
   }
 
   async #submit(writes: readonly (Put | Delete)[]): Promise<Applied> {
@@ -210,14 +210,9 @@ export class StoreImport {
 /** A value that is already stale keeps the rest of its stale period. */
 function toPut(entry: BackupEntry, now: number): Put {
   const { key, staleAt, expiresAt } = entry
-  const put = { kind: 'put', key, value: verbatim(entryBytes(entry)) } as const
+  const put = { kind: 'put', key, value: verbatim(entryBytes(entry).subarray(1)) } as const
   if (staleAt === undefined || expiresAt === undefined) return put
   return { ...put, ttl: Math.max(0, staleAt - now), stale: expiresAt - Math.max(staleAt, now) }
-}
-
-/** Wraps stored bytes, without their version byte, so that the engine's encoder copies them. */
-function verbatim(bytes: Uint8Array): Term {
-  return new EncodedTerm(Buffer.from(bytes.subarray(1)), [], []) as unknown as Term
 }
 
 function toDefinition(entry: BackupEntry): FunctionDefinition | undefined {

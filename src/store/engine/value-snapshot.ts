@@ -1,3 +1,4 @@
+import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { Term, TermOptions } from '../../erlang/term/index.ts'
 import { fromTemplate, NO_TEMPLATE, type Template, toTemplate } from '../../erlang/term/value-template.ts'
 import { EncodedValue } from './stored-entry.ts'
@@ -34,6 +35,11 @@ export function takeSnapshot(value: Term, terms: TermOptions): Term {
 /** Like {@link takeSnapshot}, for a value that is only written. Its contents stay outside the heap. @throws EncodeError */
 export function encodeForWrite(value: Term, terms: TermOptions): Term {
   return isCounter(value) ? value : (new EncodedValue(value, terms) as unknown as Term)
+}
+
+/** Wraps an encoded value, without its version byte, so that an engine writes those bytes as they are. */
+export function verbatim(bytes: Buffer): Term {
+  return new EncodedTerm(bytes, [], []) as unknown as Term
 }
 
 /** Servers store integers in a form that they can increment, so an engine must be able to recognize them. */
