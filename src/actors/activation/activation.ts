@@ -35,10 +35,9 @@ import type { ActorRecord } from '../records/record.ts'
 import { REPLY_TTL_MS } from '../records/reply-cache.ts'
 import type { Activity } from '../runtime/host-phase.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
-import type { LiveActor } from '../runtime/live-actor.ts'
 import { CallTurn, LocalTurn, MOVE, START, STOP, Turn } from '../runtime/turn.ts'
 import type { TaskHost } from '../tasks/hosted-tasks.ts'
-import { dropReplies, mustRun } from './call-replies.ts'
+import { mustRun } from './call-replies.ts'
 import { HostedContext } from './hosted-context.ts'
 import { TurnMailbox } from './mailbox.ts'
 import { ActorState } from './state.ts'
@@ -46,7 +45,6 @@ import { type RunnerOwner, TurnRunner } from './turn-runner.ts'
 
 /** The host of an {@link Activation}. */
 export interface ActivationHost extends TaskHost {
-  turnEnded(activation: LiveActor, turn: Turn, now: number): void
   remove(activation: Activation, hasStarted: boolean): void
 }
 
@@ -309,7 +307,13 @@ export class Activation implements RunnerOwner {
 
   /** See `ReplyCache.acknowledge`. */
   acknowledge(caller: number, oldest: number): void {
-    if (this.#phase !== 'claiming' && !this.isStopped) dropReplies(this, caller, oldest)
+    if (this.#phase === 'claiming' || this.isStopped) return
+
+    const { replies } = this.record
+    const wasLarge = replies.storesLargeReply(caller)
+    replies.acknowledge(caller, oldest)
+    // Otherwise the next instance would load the reply, and have no node to ask for a receipt.
+    if (wasLarge && this.isRunning && !replies.storesLargeReply(caller)) this.record.save()
   }
 
   // How turns affect the phase

@@ -58,11 +58,3 @@ export function saveReply(activation: ChangingActor, turn: CallTurn, isChange: b
 function awaitReceipt({ address, host, record }: LiveActor, node: string, caller: number): void {
   record.awaitReceipt(caller, () => host.environment.requestReceipt(node, address, caller))
 }
-
-/** See `ReplyCache.acknowledge`. */
-export function dropReplies({ isRunning, record }: LiveActor, caller: number, oldest: number): void {
-  const wasLarge = record.replies.storesLargeReply(caller)
-  record.replies.acknowledge(caller, oldest)
-  // Otherwise the next instance would load the reply, and have no node to ask for a receipt.
-  if (wasLarge && isRunning && !record.replies.storesLargeReply(caller)) record.save()
-}

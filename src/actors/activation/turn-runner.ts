@@ -16,7 +16,6 @@ import { isPromiseLike } from '../../base/promise-like.ts'
 import { discardResult } from '../../calls/streams/streams.ts'
 import { AGAIN, DELETE_METHOD, INTERRUPTED, STUCK_TURN_MS, WAKE_METHOD } from '../protocol/wire.ts'
 import type { HostedActor } from '../runtime/hosted-class.ts'
-import type { Host, LiveActor } from '../runtime/live-actor.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, START, STOP, type Turn } from '../runtime/turn.ts'
 import { fireAlarm } from './alarm.ts'
 import { mustRun, saveReply } from './call-replies.ts'
@@ -25,7 +24,6 @@ import { type ChangingActor, keepOrRollBack } from './turn-changes.ts'
 
 /** An `Activation`, which decides what its turns mean for its phase. */
 export interface RunnerOwner extends ChangingActor {
-  readonly host: Host & { turnEnded(activation: LiveActor, turn: Turn, now: number): void }
   readonly mailbox: TurnMailbox
   readonly isStopping: boolean
   needsInstance(turn: CallTurn): boolean

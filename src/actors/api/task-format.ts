@@ -11,12 +11,12 @@
 //
 //   tasks:CLASS:ID                  A time that is no later than any task's. Absent if the actor has no tasks.
 import { OptionError } from '../../base/errors.ts'
-import { LAST_CHARACTER, TASK_SECTIONS, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
+import { LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../store/engine/engine.ts'
 
-export const TASK_SECTION: 't' = TASK_SECTIONS[0]
-export const FOREGROUND: 'f' = TASK_SECTIONS[1]
-export const BACKGROUND: 'b' = TASK_SECTIONS[2]
+export const TASK_SECTION = 't'
+export const FOREGROUND = 'f'
+export const BACKGROUND = 'b'
 export type Queue = typeof FOREGROUND | typeof BACKGROUND
 
 /** The last time that a `Date` can hold. */

@@ -6,7 +6,7 @@ import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { CONNECTION_SECTION } from '../../store/engine/actor-keys.ts'
 import type { ConnectionList, ConnectionMessage, ConnectionSelection } from '../api/connection.ts'
-import type { ActorStorage } from '../api/storage-actor.ts'
+import { type ActorStorage, StorageSection } from '../api/storage-actor.ts'
 import {
   CLOSE,
   CLOSE_METHOD,
@@ -89,7 +89,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     this.types = activation.host.environment.types
     this.address = activation.address
     this.#activation = activation
-    this.#storage = storage.section(CONNECTION_SECTION)
+    this.#storage = new StorageSection(storage, CONNECTION_SECTION)
   }
 
   get fence(): number {

@@ -20,6 +20,7 @@ export interface Host {
     awaitCleanup(address: string, stopped: Promise<void>): void
     route(event: HostEvent, type: HostedClass, address: string, isNested: boolean): Verdict
   }
+  turnEnded(activation: LiveActor, turn: Turn, now: number): void
   isRunning(address: string): boolean
   release(address: string): Promise<boolean>
   holdBack(address: string, until: Promise<void>): void

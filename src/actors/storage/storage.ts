@@ -3,7 +3,6 @@ import { LAST_CHARACTER, storagePrefix } from '../../store/engine/actor-keys.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import type { StorageBackend } from '../api/actor.ts'
 import { isInRange, rangeAfter, selectRange } from '../api/key-order.ts'
-import { type ActorStorage, StorageSection } from '../api/storage-actor.ts'
 import { newStorageId, valueBytes } from '../records/record-format.ts'
 import { WriteBuffer } from '../records/write-buffer.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
@@ -28,11 +27,6 @@ export class HostedStorage implements StorageBackend, TurnEffect {
 
   get types(): StorageBackend['types'] {
     return this.#activation.host.environment.types
-  }
-
-  /** See {@link StorageSection}. */
-  section(letter: string): ActorStorage {
-    return new StorageSection(this, letter)
   }
 
   write(key: string, bytes: Buffer | undefined): void {

@@ -1,4 +1,4 @@
-// The keys of the actors' store, which backups must also understand. `actors/records/record-format.ts` describes the records.
+// The keys of the actors' store. `actors/records/record-format.ts` describes the records.
 import { decode } from '../../erlang/term/index.ts'
 
 /** Prefix of actors' records. The actor's address follows. */
@@ -9,8 +9,6 @@ export const ALARM_PREFIX = 'alarm:'
 export const STORAGE_PREFIX = '\0storage\0'
 /** Within an actor's storage, the prefix of its connections. */
 export const CONNECTION_SECTION = 'c'
-/** Within an actor's storage, the prefixes of its tasks and their two queues: see `actors/api/task-format.ts`. */
-export const TASK_SECTIONS = ['t', 'f', 'b'] as const
 /** Prefix of the markers for storage that must be cleaned up. The storage ID follows, and the value is the address. */
 export const TRASH_PREFIX = 'actor-trash:'
 /** Prefix of 1.x's markers for storage whose keys must move. The storage ID follows, and the value is the address. */
