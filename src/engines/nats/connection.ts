@@ -1,4 +1,3 @@
-import { isDeepStrictEqual } from 'node:util'
 import type { NatsConnection, NodeConnectionOptions, Status } from '@nats-io/transport-node'
 import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -6,7 +5,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { instance, plainObject, type Resolved, type Rules, resolveOptions, withoutNulls } from '../../base/options.ts'
 import { isAmbiguousUrl, redactConnectError } from '../../base/redact.ts'
-import { pause } from '../../base/wait.ts'
+import { pause, withTimeout } from '../../base/wait.ts'
 import { withCheckedTls } from './tls.ts'
 
 /** Options that the engine sets itself, because it reconnects indefinitely and ignores its own messages. */
@@ -58,8 +57,11 @@ const CONNECTION_OPTIONS = [
   'verbose',
 ] as const satisfies readonly (keyof NatsConnectionOptions)[]
 
-/** The engine-specific options, and where the engine gets its connection. */
-export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: ConnectionSource }
+/** Where the engine gets its connection: from the caller, or else by connecting with the options. */
+export interface ConnectionSource {
+  readonly connection: NatsConnection | undefined
+  readonly options: NodeConnectionOptions
+}
 
 /**
  * Validates the engine-specific options against `rules`, and the connection options. Error messages omit the values of
@@ -67,7 +69,10 @@ export type NatsSetup<R extends Rules> = Resolved<R> & { readonly source: Connec
  *
  * @throws OptionError
  */
-export function resolveNatsOptions<const R extends Rules>(options: NatsConnectionOptions, rules: R): NatsSetup<R> {
+export function resolveNatsOptions<const R extends Rules>(
+  options: NatsConnectionOptions,
+  rules: R,
+): Resolved<R> & ConnectionSource {
   const expected = 'an object such as { servers: "127.0.0.1:4222" }'
   plainObject(options, 'options', expected)
   for (const name of ENGINE_CONTROLLED_OPTIONS) {
@@ -78,13 +83,12 @@ export function resolveNatsOptions<const R extends Rules>(options: NatsConnectio
   const own = resolveOptions(withoutNulls(options), expected, rules, '', ['connection', ...CONNECTION_OPTIONS])
   const { connection, ...others } = options
   const rest = Object.fromEntries(Object.entries(others).filter(([name]) => !(name in rules)))
-  const source =
-    connection === undefined ? { options: checkOptions(rest) } : { connection: checkConnection(connection, rest) }
-  return { ...own, source }
+  if (connection === undefined) checkOptions(rest)
+  else checkConnection(connection, rest)
+  return { ...own, connection, options: rest }
 }
 
-function checkOptions(options: NodeConnectionOptions): NodeConnectionOptions {
-  const { servers, port } = options
+function checkOptions({ servers, port }: NodeConnectionOptions): void {
   const all: unknown[] = servers === undefined ? [] : [servers].flat()
   if (all.some((server) => typeof server !== 'string' || server === '')) {
     throw new OptionError('servers', undefined, '', 'servers: expected a "host:port" string or an array of them')
@@ -92,40 +96,12 @@ function checkOptions(options: NodeConnectionOptions): NodeConnectionOptions {
   if (servers !== undefined && port !== undefined) {
     throw new OptionError('port', port, '', 'port: not allowed with servers; put the port in each server address')
   }
-  return options
 }
 
-function checkConnection(connection: NatsConnection, others: object): NatsConnection {
+function checkConnection(connection: NatsConnection, others: object): void {
   instance(connection, 'connection', 'a NatsConnection', (it) => 'publish' in it && 'subscribe' in it && 'status' in it)
   const [name] = Object.keys(others)
-  if (name === undefined) return connection
-  throw new OptionError(name, undefined, '', `${name}: not allowed with connection`)
-}
-
-/** An existing connection, or the options for a new one. */
-export type ConnectionSource = { readonly connection: NatsConnection } | { readonly options: NodeConnectionOptions }
-
-/** The members of the engine's factory that describe its connection. */
-export interface NatsFactory<Setup> {
-  readonly name: 'nats'
-  /** A function, so that printing or serializing the factory does not show the credentials. */
-  readSetup(): Setup
-  same(other: { readonly name: string }): boolean
-}
-
-/** Creates those members. Two factories are equivalent if their settings and connection match. */
-export function natsFactory<Setup extends { readonly source: ConnectionSource }>(setup: Setup): NatsFactory<Setup> {
-  const same = (other: { readonly name: string }): boolean => {
-    if (other.name !== 'nats' || !('readSetup' in other)) return false
-    const [{ source, ...rest }, { source: theirs, ...others }] = [setup, (other as NatsFactory<Setup>).readSetup()]
-    return sameSource(source, theirs) && isDeepStrictEqual(rest, others)
-  }
-  return { name: 'nats', readSetup: () => setup, same }
-}
-
-function sameSource(a: ConnectionSource, b: ConnectionSource): boolean {
-  if ('connection' in a) return 'connection' in b && a.connection === b.connection
-  return 'options' in b && isDeepStrictEqual(a.options, b.options)
+  if (name !== undefined) throw new OptionError(name, undefined, '', `${name}: not allowed with connection`)
 }
 
 /** Callbacks of a {@link NatsClient}. They must not throw. */
@@ -188,7 +164,7 @@ export class NatsClient {
   get servers(): string {
     const { connection } = this
     if (connection !== undefined) return connection.getServer()
-    if ('connection' in this.#source) return 'the connection that was passed in'
+    if (this.#source.connection !== undefined) return 'the connection that was passed in'
     const { servers = [], port } = this.#source.options
     const all = [servers].flat().map((server) => server.replace(/^.*@|^[a-z]+:\/\//i, ''))
     return all.length > 0 ? all.join(', ') : `127.0.0.1:${port ?? 4222}`
@@ -202,17 +178,11 @@ export class NatsClient {
     this.#up = false
     this.#abort.abort()
     this.#statuses?.stop()
-    if (connection === undefined || 'connection' in this.#source) return
+    if (connection === undefined || this.#source.connection !== undefined) return
 
     // Do not wait for a server that is unreachable.
-    if (wasConnected) {
-      const drainTimer = new AbortController()
-      const drained = connection.drain().catch(() => {})
-      await Promise.race([
-        drained,
-        pause(DRAIN_TIMEOUT_MS, this.#clock, drainTimer.signal, { keepAlive: true }),
-      ]).finally(() => drainTimer.abort())
-    }
+    const limits = { clock: this.#clock, timeout: DRAIN_TIMEOUT_MS }
+    if (wasConnected) await withTimeout(limits, 'the connection did not drain', connection.drain()).catch(() => {})
 
     await connection.close()
   }
@@ -233,7 +203,7 @@ export class NatsClient {
 
   /** @throws TsunagiError */
   async #connect(): Promise<NatsConnection> {
-    if ('connection' in this.#source) return this.#source.connection
+    if (this.#source.connection !== undefined) return this.#source.connection
     try {
       const { connect } = await loadOptional(PACKAGE, 'the nats engine', () => import('@nats-io/transport-node'))
       const connection = await connect({
@@ -264,7 +234,7 @@ export class NatsClient {
 
     const statuses = connection.status() as AsyncIterable<Status> & Stoppable
     this.#statuses = statuses
-    if ('connection' in this.#source) {
+    if (this.#source.connection !== undefined) {
       // Only a round trip to the server shows whether the connection is up.
       connection.flush().then(
         () => this.#connected(connection),
@@ -305,7 +275,7 @@ export class NatsClient {
     const closed = 'the connection to NATS was closed'
     const error =
       cause instanceof Error ? natsError(this.servers, cause) : new NatsError('closed', this.servers, closed)
-    if ('connection' in this.#source) this.failure = error
+    if (this.#source.connection !== undefined) this.failure = error
     return error
   }
 

@@ -48,15 +48,13 @@ export class NatsInterests {
   }
 
   set(kind: 'topic' | 'pattern', topic: string, on: boolean): void {
-    if (kind === 'topic') {
-      const { subject } = this.#subjects.ofTopic(topic)
-      if (on) this.#acquire(subject, false)
+    const isPattern = kind === 'pattern'
+    const subjects = isPattern
+      ? this.#subjects.wildcardsForPrefix(literalPrefix(topic))
+      : [this.#subjects.ofTopic(topic).subject]
+    for (const subject of subjects) {
+      if (on) this.#acquire(subject, isPattern)
       else this.#release(subject)
-    } else {
-      for (const subject of this.#subjects.wildcardsForPrefix(literalPrefix(topic))) {
-        if (on) this.#acquire(subject, true)
-        else this.#release(subject)
-      }
     }
   }
 
@@ -77,9 +75,8 @@ export class NatsInterests {
   }
 
   close(): void {
+    this.#permanent.clear()
     this.withdraw()
-    for (const { subscription } of this.#interests.values()) unsubscribe(subscription)
-    this.#interests.clear()
   }
 
   #acquire(subject: string, wildcard: boolean): void {

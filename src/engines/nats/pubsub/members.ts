@@ -1,8 +1,8 @@
 import { randomInt } from 'node:crypto'
 import type { NatsConnection, RequestError } from '@nats-io/transport-node'
-import type { Timer } from '../../../base/clock.ts'
+import { every, type Timer } from '../../../base/clock.ts'
 import { hasCode } from '../../../base/errors.ts'
-import { type WaitOptions, withTimeout } from '../../../base/wait.ts'
+import { deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { encode, type Term } from '../../../erlang/term/index.ts'
 import type { EngineContext } from '../../../pubsub/engine.ts'
 import { header, lengthPrefixed, type Packet, type Subjects } from './packet.ts'
@@ -94,7 +94,7 @@ export class NatsMembers {
     if (this.#announces) this.#send(HEARTBEAT)
     if (this.#timer !== undefined) return
     this.#send(DISCOVER)
-    this.#schedule()
+    this.#timer = every(this.#options.heartbeatInterval, this.#context.clock, () => this.#tick())
   }
 
   /** Handles a packet from another member. Returns false if the packet is invalid. */
@@ -117,13 +117,12 @@ export class NatsMembers {
     if (this.#members.size === 0) return answers
 
     const id = ++this.#lastQueryId
-    const answered = new Promise<void>((resolve) => {
-      this.#queries.set(id, { missing: new Set(this.#members.keys()), answers, done: resolve })
-    })
+    const answered = deferred()
+    this.#queries.set(id, { missing: new Set(this.#members.keys()), answers, done: answered.resolve })
 
     try {
       this.#send(COUNT, [id, topic])
-      await withTimeout({ clock: this.#context.clock, ...options }, 'not all nodes replied', answered)
+      await withTimeout({ clock: this.#context.clock, ...options }, 'not all nodes replied', answered.promise)
     } catch (error) {
       if (!hasCode(error, 'ERR_TIMEOUT')) throw error
     } finally {
@@ -176,18 +175,13 @@ export class NatsMembers {
     for (const { done } of this.#queries.values()) done()
   }
 
-  #schedule(): void {
+  #tick(): void {
     const { heartbeatInterval, silentHeartbeats } = this.#options
-    const { clock } = this.#context
-    this.#timer = clock.after(heartbeatInterval, () => {
-      if (this.#closed) return
-      this.#schedule()
-      const now = clock.now()
-      this.#recentReplies = this.#recentReplies.filter(({ at }) => at > now - heartbeatInterval)
-      if (this.#announces) this.#send(HEARTBEAT)
-      const silent = now - heartbeatInterval * silentHeartbeats
-      for (const [name, { lastSeen }] of [...this.#members]) if (lastSeen <= silent) this.#remove(name)
-    })
+    const now = this.#context.clock.now()
+    this.#recentReplies = this.#recentReplies.filter(({ at }) => at > now - heartbeatInterval)
+    if (this.#announces) this.#send(HEARTBEAT)
+    const silent = now - heartbeatInterval * silentHeartbeats
+    for (const [name, { lastSeen }] of [...this.#members]) if (lastSeen <= silent) this.#remove(name)
   }
 
   #onNamesake({ kind, node }: Packet): void {

@@ -1,26 +1,19 @@
 import { randomInt } from 'node:crypto'
+import { isDeepStrictEqual } from 'node:util'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
-import { integer, string, withoutUndefined } from '../../../base/options.ts'
+import { integer, type Resolved, string, withoutUndefined } from '../../../base/options.ts'
 import { abortable, deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { typesOf } from '../../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../../node/internals.ts'
 import type { ReadinessSource } from '../../../node/readiness.ts'
 import type { ShutdownParticipant } from '../../../node/shutdown.ts'
-import type {
-  Engine,
-  EngineCapabilities,
-  EngineContext,
-  EngineFactory,
-  Outgoing,
-  ReadyOptions,
-} from '../../../pubsub/engine.ts'
+import type { Engine, EngineContext, EngineFactory, Outgoing, ReadyOptions } from '../../../pubsub/engine.ts'
 import {
+  type ConnectionSource,
   NatsClient,
   type NatsConnectionOptions,
   type NatsError,
-  type NatsSetup,
-  natsFactory,
   resolveNatsOptions,
 } from '../connection.ts'
 import { NatsInterests } from './interests.ts'
@@ -55,7 +48,12 @@ const RULES = {
   silentHeartbeats: [integer(2, 1000), 3],
 } as const
 
-const capabilities: EngineCapabilities = { dispatchers: false, retained: false }
+type Setup = Resolved<typeof RULES> & ConnectionSource
+
+interface NatsFactory extends EngineFactory {
+  /** A function, so that printing or serializing the factory does not show the credentials. */
+  readSetup(): Setup
+}
 
 /**
  * Carries messages over a NATS server or cluster. Use it for clusters that are too large for a full mesh, or for nodes
@@ -75,7 +73,17 @@ const capabilities: EngineCapabilities = { dispatchers: false, retained: false }
  */
 export function nats(options: NatsOptions = {}): EngineFactory {
   const setup = resolveNatsOptions(options, RULES)
-  return { ...natsFactory(setup), capabilities, open: (context) => new NatsEngine(context, setup) }
+  const factory: NatsFactory = {
+    name: 'nats',
+    capabilities: { dispatchers: false, retained: false },
+    open: (context) => new NatsEngine(context, setup),
+    readSetup: () => setup,
+    same(other) {
+      const theirs = (other as Partial<NatsFactory>).readSetup?.()
+      return theirs?.connection === setup.connection && isDeepStrictEqual(theirs, setup)
+    },
+  }
+  return factory
 }
 
 function subjectPrefix(value: unknown): string {
@@ -107,7 +115,7 @@ class NatsEngine implements Engine {
   #change = deferred()
   #closed: Promise<void> | undefined
 
-  constructor(context: EngineContext, setup: NatsSetup<typeof RULES>) {
+  constructor(context: EngineContext, setup: Setup) {
     const { clusters, limits, readiness, shutdown } = internalsOf(context.host)
     const node = context.host.name
     const subjects = new Subjects(setup.prefix ?? defaultPrefix(clusters.label), context.name)
@@ -144,7 +152,7 @@ class NatsEngine implements Engine {
     this.#interests.keep(subjects.ofNode(node))
     this.#interests.keep(subjects.members)
 
-    this.#session = new NatsClient(setup.source, context.clock, {
+    this.#session = new NatsClient(setup, context.clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
       refused: (error, operation) => this.#refused(error, operation),

@@ -118,12 +118,10 @@ export class NatsReceiver {
   #handleMemberMessage(members: NatsMembers, packet: Packet, bytes: Buffer): boolean {
     const count = countEntries(bytes, packet.body)
     if (count === undefined || count > 1) return false
-    let body: Buffer | undefined
-    eachEntry(bytes, packet.body, (entry) => {
-      body = entry
-    })
+    // Without an entry, this is empty.
+    const body = bytes.subarray(packet.body + 4)
     try {
-      return members.handle(packet, () => this.#decode(body ?? EMPTY_BUFFER, {}))
+      return members.handle(packet, () => this.#decode(body, {}))
     } catch {
       return false
     }
