@@ -6,7 +6,7 @@
 // updates the row first, the cleanup rechecks it and finds the new deadline. If the cleanup does, the renewal finds a
 // session that is no longer live, and fails.
 
-import { PAGE_ROWS, SESSION_RETENTION_MS } from '../driver.ts'
+import { type CleanupOutcome, PAGE_ROWS, SESSION_RETENTION_MS } from '../driver.ts'
 import { FUNCTION_SETTINGS, NOW } from './functions.ts'
 
 /** Values are removed with a short delay, so that one cleanup collects many of them. */
@@ -89,10 +89,7 @@ export interface CleanupPosition {
 }
 
 /** The reply of `tsunagi_cleanup_v4`. */
-export interface CleanupReply extends CleanupPosition {
-  readonly hasBacklog: boolean
-  readonly hasLoggedRemovals: boolean
-}
+export type CleanupReply = CleanupPosition & CleanupOutcome
 
 /** The statements that create the objects, by name. */
 export const CLEANUP_OBJECTS = {

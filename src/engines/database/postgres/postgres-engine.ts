@@ -22,19 +22,17 @@ export function postgresEngine(url: string | undefined, options: object, mustExi
   const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
   if (schema === undefined) rejectSchemaParameter(url as string)
 
-  return serverEngine(
-    {
-      name: 'postgres',
-      address,
-      settings: [url, poolSize, schema, password],
-      // A step has at most one key, so a group never has to lock the whole store.
-      maxGroupSteps: MAX_KEY_LOCKS,
-      connect: (context) =>
-        PostgresConnection.open({ url: url as string, poolSize, schema, password, mustExist }, context),
-      classify: classifyError,
-    },
-    `${redactUrl(url as string)} ${schema ?? ''}`,
-  )
+  return serverEngine({
+    name: 'postgres',
+    address,
+    location: `${redactUrl(url as string)} ${schema ?? ''}`,
+    settings: [url, poolSize, schema, password],
+    // A step has at most one key, so a group never has to lock the whole store.
+    maxGroupSteps: MAX_KEY_LOCKS,
+    connect: (context) =>
+      PostgresConnection.open({ url: url as string, poolSize, schema, password, mustExist }, context),
+    classify: classifyError,
+  })
 }
 
 /**

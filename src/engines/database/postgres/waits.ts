@@ -83,8 +83,7 @@ function describeWait([event, pid, application, state, blockerEvent]: WaitColumn
   if (event === 'SyncRep') return 'a commit is waiting for a synchronous standby'
   const lock = `a request is waiting for a lock (${event})`
   if (pid === null) return lock
-  const details = [application, blockerEvent === 'SyncRep' ? 'waiting for a synchronous standby' : state].filter(
-    Boolean,
-  )
+  const activity = blockerEvent === 'SyncRep' ? 'waiting for a synchronous standby' : state
+  const details = [application, activity].filter(Boolean)
   return `${lock} that backend ${pid} holds${details.length > 0 ? ` (${details.join(', ')})` : ''}`
 }

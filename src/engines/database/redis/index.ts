@@ -45,26 +45,22 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
   const address = serverAddress(url, ['redis', 'rediss'])
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
   checkUrl(settings.url, settings.client, options.prefix !== undefined)
-  const lacksColon = isLoginPassword(
-    settings.url,
-    settings.password ?? (settings.client as RedisClientOptions).password,
-  )
+  const password = settings.password ?? (settings.client as RedisClientOptions).password
+  const lacksColon = isLoginPassword(settings.url, password)
   const cluster = new ClusterMap()
 
-  return serverEngine(
-    {
-      name: 'redis',
-      address,
-      settings,
-      maxGroupSteps: MAX_GROUP_STEPS,
-      connect: (context) =>
-        RedisConnection.open(settings, cluster, context).catch((error: Error) => {
-          throw 'syscall' in error && isAmbiguousUrl(settings.url)
-            ? redactConnectError(error)
-            : describeLoginError(error, lacksColon)
-        }),
-      classify: classifyError,
-    },
-    `${redactUrl(settings.url)} ${settings.prefix}`,
-  )
+  return serverEngine({
+    name: 'redis',
+    address,
+    location: `${redactUrl(settings.url)} ${settings.prefix}`,
+    settings,
+    maxGroupSteps: MAX_GROUP_STEPS,
+    connect: (context) =>
+      RedisConnection.open(settings, cluster, context).catch((error: Error) => {
+        throw 'syscall' in error && isAmbiguousUrl(settings.url)
+          ? redactConnectError(error)
+          : describeLoginError(error, lacksColon)
+      }),
+    classify: classifyError,
+  })
 }

@@ -30,7 +30,7 @@ interface Primary extends RedisAddress {
 export interface FoundPrimary {
   readonly options: RedisClientOptions
   /** Undefined if no Sentinel may be asked for the replicas. */
-  readonly replicas: ReplicaVerdict | undefined
+  readonly replicas?: ReplicaVerdict | undefined
 }
 
 /**
