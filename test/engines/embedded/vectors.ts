@@ -297,7 +297,11 @@ export const meta: ReplicaMeta = { currentTerm: term, recovered: true }
 
 /** A table with a value that a merge has moved to another version. */
 export const table = (): Snapshot =>
-  new Snapshot(1, new Map(values.map((value) => [value.key, value])), version, vector, sessions, () => {})
+  new Snapshot(
+    1,
+    { entries: new Map(values.map((value) => [value.key, value])), lastIncluded: version, vector, sessions },
+    () => {},
+  )
 
 /** The entries after the table. */
 export const entries: readonly LogEntry[] = [{ kind: 'none' } as const, write, writes, expire, merge].map(

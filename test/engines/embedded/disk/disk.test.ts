@@ -49,7 +49,11 @@ function table(sequence: number): Snapshot {
   const outcome = { version: lastIncluded, changed: [true], refused: undefined }
   const vector = [{ epoch: 2, loader: 'a@h', sequence }]
   const sessions = [{ client: 'a@h#1', floor: 3, outcomes: [[4, outcome]] as const }]
-  return new Snapshot(1, new Map(entries.map((each) => [each.key, each])), lastIncluded, vector, sessions, () => {})
+  return new Snapshot(
+    1,
+    { entries: new Map(entries.map((each) => [each.key, each])), lastIncluded, vector, sessions },
+    () => {},
+  )
 }
 
 function save(entries: readonly LogEntry[], state?: Snapshot, of?: ReplicaMeta) {

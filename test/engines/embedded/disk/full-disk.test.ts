@@ -29,7 +29,11 @@ function entry(sequence: number, size: number): LogEntry {
 function table(sequence: number, size: number): Snapshot {
   const version = new Version(1, 'a@h', sequence)
   const value = new StoredEntry(reader, 'k', version, new Uint8Array(size), undefined, undefined)
-  return new Snapshot(1, new Map([['k', value]]), version, [], [], () => {})
+  return new Snapshot(
+    1,
+    { entries: new Map([['k', value]]), lastIncluded: version, vector: [], sessions: [] },
+    () => {},
+  )
 }
 
 const save = (entries: readonly LogEntry[], state?: Snapshot) => ({ meta: undefined, state, entries })

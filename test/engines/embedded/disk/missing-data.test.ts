@@ -41,7 +41,11 @@ function entry(sequence: number): LogEntry {
 function table(sequence: number): Snapshot {
   const { version } = entry(sequence)
   const value = new StoredEntry(reader, 'k', version, Buffer.from('v'), undefined, undefined)
-  return new Snapshot(1, new Map([['k', value]]), version, [], [], () => {})
+  return new Snapshot(
+    1,
+    { entries: new Map([['k', value]]), lastIncluded: version, vector: [], sessions: [] },
+    () => {},
+  )
 }
 
 function open() {
@@ -141,7 +145,8 @@ describe('a gap in the log', () => {
     await run([1, 2])
     const { disk } = open()
     mkdirSync(join(directory, '2.table.new'))
-    const state = new Snapshot(1, new Map(), new Version(1, 'other@h', 2), [], [], () => {})
+    const lastIncluded = new Version(1, 'other@h', 2)
+    const state = new Snapshot(1, { entries: new Map(), lastIncluded, vector: [], sessions: [] }, () => {})
     await expect(disk.write([{ meta, state, entries: [entry(3)] }])).rejects.toThrow()
     await disk.close()
     rmSync(join(directory, '2.table.new'), { recursive: true })

@@ -32,13 +32,6 @@ export interface ComparisonContext {
   emit(action: ReplicaAction): void
 }
 
-/** The node that a leader compares its table with. */
-interface ComparedPeer {
-  readonly peer: string
-  /** The node has not applied any entry. */
-  readonly isEmpty: boolean
-}
-
 /**
  * Finds the entries in which the tables of a leader and another node differ, so that a snapshot can leave out the
  * rest. Each side scans its table, but the traffic depends only on the number of differences.
@@ -123,28 +116,28 @@ abstract class Comparison {
 
 /** The leader's side of a {@link Comparison}, which sizes the sketches and verifies the result. */
 export class LeaderComparison extends Comparison {
-  readonly #other: ComparedPeer
+  readonly #peer: string
   #aliveSentAt: number
 
   /**
    * Compares the table as it is now. Returns undefined if it is small enough to be transferred in full.
    *
    * @param id the ID of a snapshot that was taken at the same moment
+   * @param isEmpty the peer has not applied any entry
    */
-  static start(context: ComparisonContext, id: number, other: ComparedPeer): LeaderComparison | undefined {
+  static start(context: ComparisonContext, id: number, peer: string, isEmpty: boolean): LeaderComparison | undefined {
     const { options, table } = context
     if (table.bytes < options.minComparedBytes) return undefined
 
-    const comparison = new LeaderComparison(context, id, other)
-    if (other.isEmpty) comparison.finish('empty')
+    const comparison = new LeaderComparison(context, id, peer)
+    if (isEmpty) comparison.finish('empty')
     else comparison.begin((own) => comparison.#run(own))
     return comparison
   }
 
-  private constructor(context: ComparisonContext, id: number, other: ComparedPeer) {
-    const { peer } = other
+  private constructor(context: ComparisonContext, id: number, peer: string) {
     super(context, id, (step) => context.send(peer, { kind: 'compare', term: context.leaderTerm, id, step }))
-    this.#other = other
+    this.#peer = peer
     this.#aliveSentAt = context.now
   }
 
@@ -160,8 +153,7 @@ export class LeaderComparison extends Comparison {
   protected override finish(result: Differences | FullTransferReason): void {
     if (this.result !== undefined) return
     super.finish(result)
-    const { peer } = this.#other
-    if (typeof result === 'string') this.context.emit({ kind: 'full-transfer', peer, reason: result })
+    if (typeof result === 'string') this.context.emit({ kind: 'full-transfer', peer: this.#peer, reason: result })
   }
 
   *#run(own: Fingerprints): Turns<Differences | FullTransferReason> {

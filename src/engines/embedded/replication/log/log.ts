@@ -35,29 +35,18 @@ export class VersionVector {
 
   /** The highest term number. */
   get highest(): number {
-    let highest = 0
-    for (const { epoch } of this.#terms.values()) highest = Math.max(highest, epoch)
-    return highest
+    return highestEpoch(this.#terms.values())
   }
 
-  add(term: RaftTerm, index: number): void {
-    const latest = this.#latest
-    if (latest !== undefined && latest.epoch === term.epoch && latest.loader === term.loader) {
-      latest.sequence = Math.max(latest.sequence, index)
-      return
+  add({ epoch, loader }: RaftTerm, index: number): void {
+    let latest = this.#latest
+    if (latest?.epoch !== epoch || latest.loader !== loader) {
+      const added = { epoch, loader, sequence: index }
+      latest = this.#terms.get(termKey(added)) ?? added
+      this.#terms.set(termKey(added), latest)
+      this.#latest = latest
     }
-
-    const key = termKey(term)
-    const known = this.#terms.get(key)
-    if (known !== undefined) {
-      known.sequence = Math.max(known.sequence, index)
-      this.#latest = known
-      return
-    }
-
-    const added = { epoch: term.epoch, loader: term.loader, sequence: index }
-    this.#terms.set(key, added)
-    this.#latest = added
+    latest.sequence = Math.max(latest.sequence, index)
     if (this.#terms.size > VersionVector.LIMIT) this.#dropOldest()
   }
 
@@ -87,14 +76,16 @@ export class VersionVector {
   }
 
   #dropOldest(): void {
-    let oldest: TermProgress | undefined
-    for (const component of this.#terms.values()) {
-      if (oldest === undefined || compareTerms(component, oldest) < 0) oldest = component
-    }
-    if (oldest === undefined) return
+    const oldest = [...this.#terms.values()].reduce((a, b) => (compareTerms(b, a) < 0 ? b : a))
     this.#terms.delete(termKey(oldest))
     if (oldest === this.#latest) this.#latest = undefined
   }
+}
+
+export function highestEpoch(terms: Iterable<RaftTerm> = []): number {
+  let highest = 0
+  for (const { epoch } of terms) highest = Math.max(highest, epoch)
+  return highest
 }
 
 function termKey({ epoch, loader }: RaftTerm): string {
@@ -216,18 +207,10 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
   switch (operation.kind) {
     case 'increment':
       return 96 + operation.key.length
-    case 'write': {
-      let bytes = 64
-      for (const write of operation.writes) {
-        bytes += 32 + (write instanceof AppliedWrite ? write.size : write.key.length + (write.bytes?.length ?? 0))
-      }
-      return bytes
-    }
-    case 'merge': {
-      let bytes = 64
-      for (const write of operation.writes) bytes += 32 + write.key.length + (write.bytes?.length ?? 0)
-      return bytes + 40 * operation.vector.length + 100 * operation.sessions.length
-    }
+    case 'write':
+      return 64 + sizeOfWrites(operation.writes)
+    case 'merge':
+      return 64 + sizeOfWrites(operation.writes) + 40 * operation.vector.length + 100 * operation.sessions.length
     case 'expire': {
       let bytes = 64
       for (const { key } of operation.expired) bytes += 32 + key.length
@@ -238,6 +221,14 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
     case 'none':
       return 64
   }
+}
+
+function sizeOfWrites(writes: readonly Pick<Write, 'key' | 'bytes'>[]): number {
+  let bytes = 0
+  for (const write of writes) {
+    bytes += 32 + (write instanceof AppliedWrite ? write.size : write.key.length + (write.bytes?.length ?? 0))
+  }
+  return bytes
 }
 
 /** How much of the log is retained for lagging followers. A follower that is further behind gets a snapshot. */

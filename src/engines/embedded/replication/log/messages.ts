@@ -1,5 +1,5 @@
 import type { RaftTerm, TermProgress, Version } from '../../../../store/engine/version.ts'
-import type { Increment, LogEntry, Operation, Origin } from './log.ts'
+import { highestEpoch, type Increment, type LogEntry, type Operation, type Origin } from './log.ts'
 import type { TablePart } from './snapshot.ts'
 
 /*
@@ -354,10 +354,4 @@ export function highestTermIn(message: ReplicaMessage): number {
     default:
       return 0
   }
-}
-
-function highestEpoch(terms: readonly RaftTerm[] = []): number {
-  let highest = 0
-  for (const { epoch } of terms) highest = Math.max(highest, epoch)
-  return highest
 }

@@ -9,7 +9,7 @@ export interface TableState {
   /** The last log entry that the snapshot includes. */
   readonly lastIncluded: Version
   /** The table that loads the state takes ownership of this map. */
-  readonly entries: Map<string, StoredEntry>
+  readonly entries: ReadonlyMap<string, StoredEntry>
   readonly vector: readonly TermProgress[]
   readonly sessions: readonly SessionState[]
   /** Undefined in files from 1.x. */
@@ -49,15 +49,11 @@ export class Snapshot {
   /** `close` is called once. After that, the table need not call {@link Snapshot.beforeChange}. */
   constructor(
     id: number,
-    entries: ReadonlyMap<string, StoredEntry>,
-    lastIncluded: Version,
-    vector: readonly TermProgress[],
-    sessions: readonly SessionState[],
+    { entries, header, lastIncluded, sessions, vector }: TableState,
     close: (snapshot: Snapshot) => void,
-    header?: TableHeader,
   ) {
-    this.header = header
     this.id = id
+    this.header = header
     this.#entries = entries
     this.#unread = entries.entries()
     this.lastIncluded = lastIncluded
@@ -77,11 +73,6 @@ export class Snapshot {
     return preserved === undefined ? this.#entries.has(key) : preserved.entry !== undefined
   }
 
-  /** Whether the key has been written or deleted since the snapshot was taken. */
-  hasChanged(key: string): boolean {
-    return this.#preserved.has(key)
-  }
-
   /** Returns up to `limit` more entries, stopping once their total size reaches `bytes`. */
   next(limit: number, bytes: number): StoredEntry[] {
     const entries: StoredEntry[] = []
@@ -97,7 +88,7 @@ export class Snapshot {
   /** Closes this snapshot, and returns one of the same moment that has only these of its entries. */
   narrow(entries: ReadonlyMap<string, StoredEntry>): Snapshot {
     this.close()
-    return new Snapshot(this.id, entries, this.lastIncluded, this.vector, this.sessions, () => {}, this.header)
+    return new Snapshot(this.id, { ...this, entries }, () => {})
   }
 
   /** Called by the table before it changes a key. `entry` is the key's current value. */

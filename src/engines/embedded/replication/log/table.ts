@@ -1,15 +1,8 @@
+import { setLatest } from '../../../../base/maps.ts'
 import { StoredEntry, type ValueReader } from '../../../../store/engine/stored-entry.ts'
 import { Version } from '../../../../store/engine/version.ts'
-import type { Configuration, TableHeader } from './configuration.ts'
-import {
-  type LogEntry,
-  type MergedWrite,
-  NO_VERSION,
-  type Outcome,
-  type SessionState,
-  VersionVector,
-  type Write,
-} from './log.ts'
+import type { Configuration } from './configuration.ts'
+import { type LogEntry, NO_VERSION, type Outcome, type SessionState, VersionVector, type Write } from './log.ts'
 import { isPersistent } from './persistent-writes.ts'
 import { Snapshot, type TableState } from './snapshot.ts'
 import { TableEntries } from './table-entries.ts'
@@ -58,7 +51,7 @@ export class Table {
   readonly vector = new VersionVector()
   /** The last configuration that was applied. */
   configuration: Configuration | undefined
-  /** See {@link TableHeader.lastPersistent}. */
+  /** See `TableHeader.lastPersistent`. */
   lastPersistent = NO_VERSION
   /** The node to report as the source of subsequent changes. */
   source = ''
@@ -165,16 +158,9 @@ export class Table {
   /** Takes a snapshot of the table. The caller must read it to the end or close it. */
   snapshot(): Snapshot {
     const forget = (snapshot: Snapshot): void => void this.#snapshots.delete(snapshot)
-    const { vector, lastApplied } = this
-    const id = ++this.#snapshotId
-    const snapshot = new Snapshot(id, this.#entries, lastApplied, vector.copy(), this.sessions(), forget, this.#header)
+    const snapshot = new Snapshot(++this.#snapshotId, this.state(), forget)
     this.#snapshots.add(snapshot)
     return snapshot
-  }
-
-  get #header(): TableHeader | undefined {
-    const { configuration, lastPersistent } = this
-    return configuration && { configuration, lastPersistent }
   }
 
   sessions(): SessionState[] {
@@ -239,14 +225,9 @@ export class Table {
 
   /** Returns the contents. The entries are not copied, so they are valid only until the table changes. */
   state(): TableState {
-    const { lastApplied: lastIncluded, vector } = this
-    return {
-      lastIncluded,
-      entries: this.#entries,
-      vector: vector.copy(),
-      sessions: this.sessions(),
-      header: this.#header,
-    }
+    const { configuration, lastApplied: lastIncluded, lastPersistent, vector } = this
+    const header = configuration && { configuration, lastPersistent }
+    return { lastIncluded, entries: this.#entries, vector: vector.copy(), sessions: this.sessions(), header }
   }
 
   /** Reports every entry as a change. */
@@ -283,7 +264,14 @@ export class Table {
         return { version, changed: [], refused: undefined }
       case 'merge':
         if (isPersistent(operation)) this.lastPersistent = version
-        for (const write of operation.writes) this.#merge(write, version)
+        for (const { key, bytes, staleAt, expiresAt } of operation.writes) {
+          this.#set(
+            key,
+            bytes && new StoredEntry(this.#reader, key, version, bytes, staleAt, expiresAt),
+            version,
+            'resync',
+          )
+        }
         this.vector.addAll(operation.vector)
         for (const session of operation.sessions) this.#loadSession(session)
         return { version, changed: [], refused: undefined }
@@ -301,12 +289,6 @@ export class Table {
     const staleAt = ttl === undefined ? undefined : at + ttl
     const expiresAt = staleAt === undefined ? undefined : staleAt + stale
     return new StoredEntry(this.#reader, key, version, bytes as Uint8Array, staleAt, expiresAt)
-  }
-
-  #merge({ key, bytes, staleAt, expiresAt }: MergedWrite, version: Version): void {
-    const entry =
-      bytes === undefined ? undefined : new StoredEntry(this.#reader, key, version, bytes, staleAt, expiresAt)
-    this.#set(key, entry, version, 'resync')
   }
 
   #set(
@@ -329,11 +311,7 @@ export class Table {
     const known = this.#sessions.get(client)
     if (known !== undefined) return known
     const session: Session = { floor: 0, outcomes: new Map() }
-    this.#sessions.set(client, session)
-    if (this.#sessions.size > MAX_SESSIONS) {
-      const [first] = this.#sessions.keys()
-      if (first !== undefined) this.#sessions.delete(first)
-    }
+    setLatest(this.#sessions, client, session, MAX_SESSIONS)
     return session
   }
 

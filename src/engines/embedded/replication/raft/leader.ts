@@ -202,8 +202,7 @@ export class Leader {
   /** Takes a snapshot for a follower that has diverged, or that needs entries which have been trimmed. */
   #snapshotFor(peer: string, { sentIndex }: FollowerProgress): FollowerCopy {
     const snapshot = this.#replica.table.snapshot()
-    const other = { peer, isEmpty: sentIndex === 0 }
-    return { snapshot, comparison: LeaderComparison.start(this.#replica, snapshot.id, other) }
+    return { snapshot, comparison: LeaderComparison.start(this.#replica, snapshot.id, peer, sentIndex === 0) }
   }
 
   // Reads

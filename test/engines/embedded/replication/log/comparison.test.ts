@@ -13,8 +13,6 @@ import type { StoredEntry } from '../../../../../src/store/engine/stored-entry.t
 import { OPTIONS } from '../driver.ts'
 import { at, put, term } from '../peer-messages.ts'
 
-const PEER = { peer: 'b', isEmpty: false }
-
 /** A node whose table has the keys `k1` to `k5`. */
 function createNode() {
   const table = Table.detached(OPTIONS.reader, undefined)
@@ -36,7 +34,7 @@ function createNode() {
 const keysOf = (result: LeaderComparison['result']) => [...(result as Differences).keys()].sort()
 
 function start(a = createNode(), b = createNode(), hasDiverged = false) {
-  const leader = LeaderComparison.start(a.context, 1, PEER) as LeaderComparison
+  const leader = LeaderComparison.start(a.context, 1, 'b', false) as LeaderComparison
   const first = a.steps.shift() as Extract<CompareStep, { kind: 'start' }>
   const follower = new FollowerComparison(b.context, 'a', 1, first, hasDiverged)
   /** @param tamper changes each step on its way */
@@ -87,10 +85,10 @@ it('a slow comparison exchanges one keepalive per heartbeat, which does not dist
 it('a small table is not compared, and neither is one with an empty peer', () => {
   const { context, steps, actions } = createNode()
   context.options.minComparedBytes = context.table.bytes + 1
-  expect(LeaderComparison.start(context, 1, PEER)).toBeUndefined()
+  expect(LeaderComparison.start(context, 1, 'b', false)).toBeUndefined()
 
   context.options.minComparedBytes--
-  expect(LeaderComparison.start(context, 1, { ...PEER, isEmpty: true })?.result).toBe('empty')
+  expect(LeaderComparison.start(context, 1, 'b', true)?.result).toBe('empty')
   expect([steps, actions]).toMatchObject([[], [{ kind: 'full-transfer', peer: 'b', reason: 'empty' }]])
 })
 

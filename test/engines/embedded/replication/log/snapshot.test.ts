@@ -134,7 +134,8 @@ it('a closed snapshot is done, and its table stops preserving values for it', ()
   closed.close()
   narrowed.narrow(new Map())
   subject.write('a', '1')
-  for (const taken of [closed, narrowed]) expect([taken.done, taken.hasChanged('a')]).toEqual([true, false])
+  // An open snapshot would have preserved the key's absence.
+  for (const taken of [closed, narrowed]) expect([taken.done, taken.has('a')]).toEqual([true, true])
 })
 
 it('a snapshot repeats no key that is overwritten, and ends at no key that was added and deleted', () => {

@@ -47,7 +47,8 @@ function valuesOf(parts: number): Map<string, StoredEntry> {
   return new Map(Array.from({ length: parts }, (_, i) => [`k${i}`, { size: 64 * 1024 } as StoredEntry]))
 }
 
-const snapshotOf = (parts: number) => new Snapshot(1, valuesOf(parts), at('1a:10'), [], [], () => {})
+const snapshotOf = (parts: number) =>
+  new Snapshot(1, { entries: valuesOf(parts), lastIncluded: at('1a:10'), vector: [], sessions: [] }, () => {})
 
 describe('with `lag`, a message', () => {
   it('waits for the rest of the lag, unless less than a millisecond is left', () => {
@@ -196,7 +197,9 @@ describe('a snapshot', () => {
   it("may contain the follower's own writes, so the follower is told when all nodes have stored it", () => {
     const { grow, send, lagBehind } = setUp()
     grow()
-    lagBehind({ snapshot: new Snapshot(1, new Map(), at('1a:11'), [], [], () => {}) })
+    lagBehind({
+      snapshot: new Snapshot(1, { entries: new Map(), lastIncluded: at('1a:11'), vector: [], sessions: [] }, () => {}),
+    })
     send()
     expect(send({ allIndex: 11 })).toMatchObject([{ allIndex: 11 }])
   })

@@ -7,12 +7,13 @@ import { Version } from '../../../../../src/store/engine/version.ts'
 import { put } from '../peer-messages.ts'
 
 const at = (sequence: number): Version => new Version(1, 'a', sequence)
+const STATE = { entries: new Map(), lastIncluded: at(50), vector: [], sessions: [] }
 
 it('a stale rejection does not cause a snapshot to be resent', () => {
   const log = new Log()
   log.reset(at(50))
   let snapshots = 0
-  const snapshot = () => ({ snapshot: new Snapshot(++snapshots, new Map(), at(50), [], [], () => {}) })
+  const snapshot = () => ({ snapshot: new Snapshot(++snapshots, STATE, () => {}) })
   const fill = (follower: FollowerProgress, sentAt: number, heartbeat: boolean) => {
     const head = {
       ...{ term: at(0), commitIndex: 50, allIndex: 0, acceptsWrites: true, termStart: 1, sentAt },
@@ -95,7 +96,7 @@ it('a follower that reports conflicting entries gets one snapshot, and no reply 
   const log = new Log()
   log.reset(at(50))
   const follower = new FollowerProgress(51)
-  const copy = () => ({ snapshot: new Snapshot(1, new Map(), at(50), [], [], () => {}) })
+  const copy = () => ({ snapshot: new Snapshot(1, STATE, () => {}) })
   const send = () => [...follower.nextMessages(log, HEAD, true, copy)].map(({ kind }) => kind)
 
   follower.mismatched(51, 1)
