@@ -1,18 +1,7 @@
 // What the operator is told about a replica's events.
 import type { EngineContext } from '../../store/engine/engine.ts'
-import type { FullTransfer, LeaderChange, LeaderLossReason } from './replication/log/actions.ts'
+import { type FullTransfer, type LeaderChange, LOSS_REASONS } from './replication/log/actions.ts'
 import type { FullTransferReason } from './replication/log/messages.ts'
-
-const LOSS_REASONS: Record<LeaderLossReason, string> = {
-  left: 'left gracefully',
-  disconnected: 'left or disconnected',
-  unresponsive: 'stopped responding',
-  disk: 'could not write to its disk',
-  handover: 'handed over its role',
-  resigned: 'stepped down',
-  quorum: 'lost contact with a quorum',
-  election: 'was superseded in an election',
-}
 
 /** Logs the loss of a loader and the arrival of the next one. Both lines give the reason as this node saw it. */
 export function logLoaderChange({ logger, name }: EngineContext, { name: loader, lost }: LeaderChange): void {

@@ -9,7 +9,7 @@ import {
   FULL_TRANSFER_REASONS,
   type Hello,
   type LeaseVerdict,
-  type RefusalCode,
+  REFUSAL_CODES,
   type ReplicaMessage,
   type Request,
   type SnapshotPart,
@@ -100,6 +100,15 @@ const snapshotPart: Format<Omit<SnapshotPart, 'kind'>> = (io, given) => ({
   last: io.maybe(given.last, last),
 })
 
+/** A member of a list, as its index in one byte. */
+function oneOf<T>(what: string, values: readonly T[]): Format<T> {
+  return (io, given) => {
+    const value = values[io.u8(values.indexOf(given))]
+    if (value === undefined) throw new PackError(`an unknown ${what}`)
+    return value
+  }
+}
+
 /** 32-bit words, as little-endian `bytes`. */
 const words: Format<Int32Array> = (io, given) => {
   if (io.reader === undefined) {
@@ -114,6 +123,8 @@ const words: Format<Int32Array> = (io, given) => {
   return new Int32Array(packed.length / 4).map((_, i) => packed.readInt32LE(4 * i))
 }
 
+const reason = oneOf('reason', FULL_TRANSFER_REASONS)
+
 const compareStep = union<CompareStep>('step', {
   start: (io, given) => ({
     kind: 'start',
@@ -127,11 +138,7 @@ const compareStep = union<CompareStep>('step', {
   select: (io, { prefixes }) => ({ kind: 'select', prefixes: words(io, prefixes) }),
   selected: (io, { checksum }) => ({ kind: 'selected', checksum: io.integer(checksum) }),
   alive: () => ({ kind: 'alive' }),
-  abandon(io, given) {
-    const reason = FULL_TRANSFER_REASONS[io.u8(FULL_TRANSFER_REASONS.indexOf(given.reason))]
-    if (reason === undefined) throw new PackError('an unknown reason')
-    return { kind: 'abandon', reason }
-  },
+  abandon: (io, given) => ({ kind: 'abandon', reason: reason(io, given.reason) }),
 })
 
 // Flags of a request
@@ -176,21 +183,7 @@ function keepsExpiry({ operation }: Request): boolean {
   return operation.kind === 'increment' && operation.keepsExpiry === true
 }
 
-/** A rejection code is encoded as its index in this list. */
-const codes: readonly RefusalCode[] = [
-  'ERR_NO_QUORUM',
-  'ERR_STORE_REFUSED',
-  'ERR_COMPUTE_TIMEOUT',
-  'ERR_LIMIT',
-  'ERR_STORE_DISK',
-  'ERR_LOCK_LOST',
-]
-
-const code: Format<RefusalCode> = (io, given) => {
-  const code = codes[io.u8(codes.indexOf(given))]
-  if (code === undefined) throw new PackError('an unknown code')
-  return code
-}
+const code = oneOf('code', REFUSAL_CODES)
 
 const verdict = union<LeaseVerdict>('answer', {
   granted: (io, { expected }) => ({

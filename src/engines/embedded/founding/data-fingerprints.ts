@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto'
 import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { Disk } from '../disk/disk.ts'
-import { exists } from '../disk/disk-reader.ts'
+import { folderPaths } from '../disk/folders.ts'
 
 /**
  * Returns a fingerprint for a store's directory and for each `process-N` in it, if it has data. Two nodes get the same
@@ -12,10 +12,9 @@ import { exists } from '../disk/disk-reader.ts'
  * @throws a file system error
  */
 export function fingerprintData(directory: string): string[] {
-  if (!exists(directory)) return []
-  const subdirectories = readdirSync(directory).filter((name) => /^process-\d+$/.test(name))
-  const paths = [directory, ...subdirectories.map((name) => join(directory, name))]
-  return paths.filter((path) => Disk.hasData(path)).map(fingerprint)
+  return folderPaths(directory)
+    .filter((path) => Disk.hasData(path))
+    .map(fingerprint)
 }
 
 function fingerprint(directory: string): string {

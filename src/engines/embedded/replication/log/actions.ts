@@ -153,15 +153,19 @@ export interface RequestOptions {
   readonly enclosingFences?: readonly number[] | undefined
 }
 
-export type LeaderLossReason =
-  | 'left'
-  | 'disconnected'
-  | 'unresponsive'
-  | 'disk'
-  | 'handover'
-  | 'resigned'
-  | 'quorum'
-  | 'election'
+/** Why a leader no longer leads, and how the log says it. */
+export const LOSS_REASONS = {
+  left: 'left gracefully',
+  disconnected: 'left or disconnected',
+  unresponsive: 'stopped responding',
+  disk: 'could not write to its disk',
+  handover: 'handed over its role',
+  resigned: 'stepped down',
+  quorum: 'lost contact with a quorum',
+  election: 'was superseded in an election',
+}
+
+export type LeaderLossReason = keyof typeof LOSS_REASONS
 
 export interface LeaderChange {
   readonly kind: 'leader'

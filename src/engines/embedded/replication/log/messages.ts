@@ -205,13 +205,17 @@ export interface Refused {
   readonly message: string
 }
 
-export type RefusalCode =
-  | 'ERR_NO_QUORUM'
-  | 'ERR_STORE_REFUSED'
-  | 'ERR_COMPUTE_TIMEOUT'
-  | 'ERR_LIMIT'
-  | 'ERR_STORE_DISK'
-  | 'ERR_LOCK_LOST'
+/** The wire format has the index in this list. */
+export const REFUSAL_CODES = [
+  'ERR_NO_QUORUM',
+  'ERR_STORE_REFUSED',
+  'ERR_COMPUTE_TIMEOUT',
+  'ERR_LIMIT',
+  'ERR_STORE_DISK',
+  'ERR_LOCK_LOST',
+] as const
+
+export type RefusalCode = (typeof REFUSAL_CODES)[number]
 
 /** Asks for the value of a key, or for the lease to compute it. */
 export interface LeaseRequest {
