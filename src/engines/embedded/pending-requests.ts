@@ -32,7 +32,7 @@ import {
   sizeOf,
   type Write,
 } from './replication/log/log.ts'
-import type { LeaseVerdict } from './replication/log/messages.ts'
+import type { LeaseRequest, LeaseVerdict } from './replication/log/messages.ts'
 import type { Replica } from './replication/raft/replica.ts'
 import { keepExpiryMarkers } from './replication/replica/relative-writes.ts'
 import { type RequestWaiter, RequestWaiters } from './request-waiters.ts'
@@ -173,11 +173,8 @@ export class PendingRequests {
 
       const request = ++this.#lastRequest
       this.#leases.add(request, key, limits, resolve, reject)
-      const held = Math.min(MAX_HOLD_MS, Math.max(1, Math.round(hold)))
-      this.#holds.set(request, held)
-      this.#handle(() =>
-        this.#replica.requests.requestLease({ kind: 'lease-request', request, key, hold: held, newerThan, wait }),
-      )
+      const holdMs = Math.min(MAX_HOLD_MS, Math.max(1, Math.round(hold)))
+      this.#requestLease({ kind: 'lease-request', request, key, hold: holdMs, newerThan, wait })
     })
   }
 
@@ -259,15 +256,13 @@ export class PendingRequests {
         if (entry === undefined) return this.#requestAgain(waiter, key, hold)
         return waiter.resolve({ kind: 'entry', entry })
       }
-      case 'failed': {
-        const { message, node } = verdict
-        return waiter.reject(new StoreError('ERR_COMPUTE', message, { key, node }))
-      }
+      case 'failed':
+        return waiter.reject(new StoreError('ERR_COMPUTE', verdict.message, { key, node: verdict.node }))
     }
   }
 
   leaseLost(request: number): void {
-    this.#takeLease(request)?.lose()
+    this.takeLease(request)?.lose()
   }
 
   // For HeldLease
@@ -302,16 +297,12 @@ export class PendingRequests {
 
   /** Releases a lease. If `failure` is set, every caller waiting for the value fails with that error message. */
   release(request: number, failure: string | undefined): void {
-    this.#takeLease(request)
+    this.takeLease(request)
     this.#handle((now) => this.#replica.endLease(request, failure, now))
   }
 
-  /** Called when the write that completes a lease has settled, which also releases the lease. */
-  completed(request: number): void {
-    this.#takeLease(request)
-  }
-
-  #takeLease(request: number): HeldLease | undefined {
+  /** Forgets a lease without telling the leader, for example because the write that completes it has settled. */
+  takeLease(request: number): HeldLease | undefined {
     const lease = this.#held.get(request)
     const { leasedKeys } = this.#replica
     this.#held.delete(request)
@@ -322,9 +313,12 @@ export class PendingRequests {
   #requestAgain(waiter: RequestWaiter<LeaseOutcome>, key: string, hold: number): void {
     const request = ++this.#lastRequest
     this.#leases.addAgain(waiter, request)
-    this.#holds.set(request, hold)
-    const again = { kind: 'lease-request', request, key, hold, newerThan: undefined, wait: true } as const
-    this.#handle(() => this.#replica.requests.requestLease(again))
+    this.#requestLease({ kind: 'lease-request', request, key, hold, newerThan: undefined, wait: true })
+  }
+
+  #requestLease(message: LeaseRequest): void {
+    this.#holds.set(message.request, message.hold)
+    this.#handle(() => this.#replica.requests.requestLease(message))
   }
 
   #encode(command: Put | Delete): Write {
@@ -448,7 +442,7 @@ class HeldLease implements Lease {
       if (error.code === 'ERR_COMPUTE_TIMEOUT') return this.#currentOr(error)
       throw error
     } finally {
-      this.#calls.completed(this.#request)
+      this.#calls.takeLease(this.#request)
     }
   }
 

@@ -1,17 +1,11 @@
-import type { Durability } from '../../../../store/engine/engine.ts'
 import type { Version } from '../../../../store/engine/version.ts'
 import type { PeerLimits, Refusal, ReplicaAction, RequestOptions } from '../log/actions.ts'
-import { type Increment, type LogEntry, type Operation, type Outcome, sizeOf } from '../log/log.ts'
+import { type Increment, type LogEntry, type Operation, type Origin, type Outcome, sizeOf } from '../log/log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Request } from '../log/messages.ts'
 
-interface PendingWrite {
-  readonly operation: Operation | Increment
-  readonly durability: Durability
+/** Only the leader that granted a write's `lease` accepts it, because no other knows whether it was invalidated. */
+interface PendingWrite extends Omit<Request, keyof Origin> {
   readonly bytes: number
-  readonly fence: number | undefined
-  readonly enclosingFences: readonly number[] | undefined
-  /** Only the leader that granted the lease accepts the write, because no other knows whether it was invalidated. */
-  readonly lease: number | undefined
   sent: boolean
   /** An earlier leader may have applied the write. */
   isResent: boolean
@@ -76,14 +70,16 @@ export class ClientRequests {
     }
 
     const bytes = sizeOf({ operation })
-    const rest = {
-      sent: false,
-      isResent: false,
-      outcome: undefined,
-      written: undefined,
-      index: 0,
-    }
-    this.#writes.set(request, { operation, durability, bytes, fence, enclosingFences, lease, ...rest })
+    const progress = { sent: false, isResent: false, outcome: undefined, written: undefined, index: 0 }
+    this.#writes.set(request, {
+      operation,
+      all: durability === 'all',
+      bytes,
+      fence,
+      enclosingFences,
+      lease,
+      ...progress,
+    })
     this.#unsent.add(request)
     this.lastSubmitted = request
   }
@@ -127,31 +123,22 @@ export class ClientRequests {
     for (const request of this.#waitingLeases.keys()) this.#unsentLeases.add(request)
   }
 
-  /** Yields the writes to send now: all of them if `all` is set, otherwise as many as fit in the window. */
-  *takeWrites(all: boolean): Generator<Request, void, undefined> {
+  /** Yields the writes to send now: as many as fit in the window, or all of them. */
+  *takeWrites(ignoresWindow: boolean): Generator<Request, void, undefined> {
     for (const request of this.#unsent) {
       const write = this.#writes.get(request) as PendingWrite
       const { requests, bytes } = this.#inFlight
       const isFull = requests >= this.#window.requests || bytes + write.bytes > this.#window.bytes
-      if (!all && isFull && requests > 0) return
+      if (!ignoresWindow && isFull && requests > 0) return
 
       this.#unsent.delete(request)
       write.sent = true
       this.#inFlight.requests++
       this.#inFlight.bytes += write.bytes
 
-      const { operation, lease, fence, enclosingFences, durability } = write
+      const { operation, lease, fence, enclosingFences, all } = write
       const [floor = request] = this.#writes.keys()
-      yield {
-        client: this.#client,
-        request,
-        floor,
-        operation,
-        lease,
-        fence,
-        enclosingFences,
-        all: durability === 'all',
-      }
+      yield { client: this.#client, request, floor, operation, lease, fence, enclosingFences, all }
     }
   }
 
@@ -199,8 +186,8 @@ export class ClientRequests {
    */
   settle(lastApplied: Version, allIndex: number): void {
     for (const request of this.#applied) {
-      const { outcome, written, index, durability } = this.#writes.get(request) as PendingWrite
-      if (outcome === undefined || (durability === 'all' ? allIndex : lastApplied.sequence) < index) continue
+      const { outcome, written, index, all } = this.#writes.get(request) as PendingWrite
+      if (outcome === undefined || (all ? allIndex : lastApplied.sequence) < index) continue
       this.forget(request)
       this.#emit({ kind: 'settled', request, outcome, written })
     }

@@ -1,3 +1,4 @@
+import { getOrAdd } from '../../../../base/maps.ts'
 import { keyWithin } from '../../../../store/engine/namespace-keys.ts'
 import type { Version } from '../../../../store/engine/version.ts'
 import { CLEAR_MARKER, NO_VERSION, type Operation } from '../log/log.ts'
@@ -157,20 +158,13 @@ export class ComputeLeaseTable {
 
   /** Drops the requests of a disconnected node. Each lease it held passes to the next waiter. */
   nodeDown(node: string, now: number): void {
-    const claims = this.#claims.get(node)
-    if (claims === undefined) return
-
-    this.#claims.delete(node)
-    const released: KeyLease[] = []
-    for (const claim of claims.values()) {
-      this.#deferred.delete(claim)
-      claim.lease?.waiting.delete(claim)
-      if (claim.lease?.holder === claim) released.push(claim.lease)
-    }
-
-    for (const lease of released) {
-      lease.holder = undefined
-      this.#grantNext(lease, now)
+    const claims = [...(this.#claims.get(node)?.values() ?? [])]
+    // The node's own waiting claims go first, so that no lease passes to one of them.
+    for (const claim of claims) this.#drop(claim)
+    for (const claim of claims) {
+      if (claim.lease?.holder !== claim) continue
+      claim.lease.holder = undefined
+      this.#grantNext(claim.lease, now)
     }
   }
 
@@ -227,9 +221,7 @@ export class ComputeLeaseTable {
 
   #claim(node: string, request: LeaseRequest, lease: KeyLease | undefined): LeaseClaim {
     const claim = { node, request, lease }
-    const claims = this.#claims.get(node)
-    if (claims === undefined) this.#claims.set(node, new Map([[request.request, claim]]))
-    else claims.set(request.request, claim)
+    getOrAdd(this.#claims, node, () => new Map()).set(request.request, claim)
     return claim
   }
 
