@@ -154,12 +154,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       })
     }
 
-    this.#requests = new PendingRequests(
-      context,
-      replica,
-      (event) => this.#handle(event, true),
-      this.catchUp.bind(this),
-    )
+    const handleOwn = (event: (now: number) => void): void => this.#handle(event, true)
+    this.#requests = new PendingRequests(context, replica, handleOwn, (signal) => this.catchUp(signal))
     this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
     this.#readIndex = new ReadIndex(replica, (to, message) => this.#channel.send(to, message))
     this.#capacity = new Capacity(context, replica, {

@@ -131,11 +131,8 @@ export class DiskWriter {
     const capacity = others.reduce((sum, { used }) => sum + used, space.free + space.used)
     const peaks = this.#capacityPeaks
     peaks.current = Math.max(peaks.current, capacity)
-    return dataLimit(
-      space,
-      Math.max(peaks.previous, peaks.current),
-      others.reduce((sum, { data }) => sum + data, 0),
-    )
+    const otherData = others.reduce((sum, { data }) => sum + data, 0)
+    return dataLimit(space, Math.max(peaks.previous, peaks.current), otherData)
   }
 
   /** The writers of this process's other stores on the same volume. */

@@ -127,10 +127,8 @@ const tagged = union<Operation | { readonly kind: 'computed'; readonly writes: r
 })
 
 const operation: Format<Operation> = (io, given) => {
-  const found = tagged(
-    io,
-    given.kind === 'write' && given.isComputed ? { kind: 'computed', writes: given.writes } : given,
-  )
+  const isComputed = given.kind === 'write' && given.isComputed
+  const found = tagged(io, isComputed ? { kind: 'computed', writes: given.writes } : given)
   return found.kind === 'computed' ? { kind: 'write', writes: found.writes, isComputed: true } : found
 }
 

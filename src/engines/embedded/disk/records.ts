@@ -62,11 +62,8 @@ const tagged = union<
 )
 
 export const content: Format<RecordContent> = (io, given) => {
-  const copy = given.kind === 'meta' ? given.copy : undefined
-  const found = tagged(
-    io,
-    given.kind === 'meta' && copy ? { kind: 'copy', currentTerm: given.currentTerm, copy } : given,
-  )
+  const hasCopy = given.kind === 'meta' && given.copy !== undefined
+  const found = tagged(io, hasCopy ? { kind: 'copy', currentTerm: given.currentTerm, copy: given.copy } : given)
   return found.kind === 'copy' ? { ...found, kind: 'meta' } : found
 }
 

@@ -324,13 +324,7 @@ export class Siblings {
 
   /** Resolves with undefined if the store closes first. */
   #run<T>(steps: Steps<T>): Promise<T | undefined> {
-    return new Promise(
-      (resolve, reject) =>
-        new SlicedTask(
-          runWhile(steps, () => !this.#isClosed),
-          resolve,
-          reject,
-        ),
-    )
+    const whileOpen = runWhile(steps, () => !this.#isClosed)
+    return new Promise((resolve, reject) => new SlicedTask(whileOpen, resolve, reject))
   }
 }

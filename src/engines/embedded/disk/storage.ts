@@ -113,12 +113,10 @@ export class Storage {
     this.#checkCookie()
     this.#siblings.tick(now)
 
-    const replica = this.#replica
-    if (replica.lineage.holdReason !== undefined)
-      replica.status.directoryProblem = { code: 'ERR_STORE_LOCKED', message: replica.lineage.holdReason }
-    else
-      replica.status.directoryProblem =
-        replica.lineage.isUnfounded && !replica.isSearching ? this.foundingObstacle : undefined
+    const { isSearching, lineage, status } = this.#replica
+    const { holdReason } = lineage
+    if (holdReason !== undefined) status.directoryProblem = { code: 'ERR_STORE_LOCKED', message: holdReason }
+    else status.directoryProblem = lineage.isUnfounded && !isSearching ? this.foundingObstacle : undefined
   }
 
   /** Called when this node has founded a store. */
@@ -138,8 +136,22 @@ export class Storage {
    * @param isLate whether the caller that opened the store has returned, so that an error is reported and retried
    * @throws StoreError `ERR_STORE_LOCKED`, `ERR_STORE_DISK`; a file system error
    */
-  open(isLate = false): void {
-    this.#attempt(isLate)
+  open(isLate: boolean): void {
+    const steps = this.#directories.open()
+    let finished: { readonly result: Found } | undefined
+    try {
+      finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
+    } catch (error) {
+      if (isLate) return this.#attemptFailed(error)
+      // Other errors, such as EACCES, point to the configuration and keep their codes.
+      const { code } = error as NodeJS.ErrnoException
+      throw isNoSpace(error) || code === 'EIO' || code === 'EROFS' ? this.#openError(error) : explainDisabledApi(error)
+    }
+    if (finished !== undefined) return this.#attempted(finished.result, isLate)
+
+    this.#host.pending(`it is still loading ${this.#path}`, 'loading')
+    const finish = (found: Found): void => this.#attempted(found, true)
+    this.#loading = new SlicedTask(steps, finish, (error) => this.#attemptFailed(error))
   }
 
   /** Reads the rest of this process's directory now. Returns false if it was not being read. */
@@ -168,28 +180,8 @@ export class Storage {
     if (isSaved !== false || !this.#writer?.hasLostFile) return
 
     const fate = 'They are lost unless another node has them'
-    logger.error(
-      { store: name },
-      `store ${name} has closed without restoring the writes that were deleted from ${this.#path}. ${fate}`,
-    )
-  }
-
-  #attempt(isRetry: boolean): void {
-    const steps = this.#directories.open()
-    let finished: { readonly result: Found } | undefined
-    try {
-      finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
-    } catch (error) {
-      if (isRetry) return this.#attemptFailed(error)
-      // Other errors, such as EACCES, point to the configuration and keep their codes.
-      const { code } = error as NodeJS.ErrnoException
-      throw isNoSpace(error) || code === 'EIO' || code === 'EROFS' ? this.#openError(error) : explainDisabledApi(error)
-    }
-    if (finished !== undefined) return this.#attempted(finished.result, isRetry)
-
-    this.#host.pending(`it is still loading ${this.#path}`, 'loading')
-    const finish = (found: Found): void => this.#attempted(found, true)
-    this.#loading = new SlicedTask(steps, finish, (error) => this.#attemptFailed(error))
+    const what = `has closed without restoring the writes that were deleted from ${this.#path}`
+    logger.error({ store: name }, `store ${name} ${what}. ${fate}`)
   }
 
   #attemptFailed(cause: unknown): void {
@@ -209,7 +201,7 @@ export class Storage {
     this.#loading = undefined
     if (typeof found !== 'string') return 'split' in found ? this.#loadSplit(found) : this.#load(found, isLate)
     this.#host.pending(found, obstacle)
-    this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
+    this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.open(true))
   }
 
   #logDamage(directory: string, { message, isDataLoss, ...details }: Damage): void {
@@ -305,10 +297,8 @@ export class Storage {
       lost: (file) => {
         const { logger, name } = this.#context
         const what = `another program has deleted or truncated ${file} in ${writer.directory}`
-        logger.error(
-          { store: name },
-          `store ${name} must rewrite its files, because ${what}. Exclude this directory from log cleanup`,
-        )
+        const advice = 'Exclude this directory from log cleanup'
+        logger.error({ store: name }, `store ${name} must rewrite its files, because ${what}. ${advice}`)
       },
     })
     return writer

@@ -120,12 +120,6 @@ export function toVoter(
   name: string,
   node: Pick<Hello, 'client' | 'ids' | 'incarnation' | 'isDurable' | 'profile'>,
 ): VoterInfo {
-  const {
-    client,
-    ids: [copy = ''],
-    incarnation,
-    isDurable,
-    profile,
-  } = node
-  return { name, copy, client, incarnation, machine: profile.machine, isDurable }
+  const { client, ids, incarnation, isDurable, profile } = node
+  return { name, copy: ids[0] ?? '', client, incarnation, machine: profile.machine, isDurable }
 }
