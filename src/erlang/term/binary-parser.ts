@@ -4,20 +4,14 @@ import { Bitstring, type DecodeOptions, type Term } from './term.ts'
 import type { TokenReader } from './token-reader.ts'
 import type { Token } from './tokenizer.ts'
 
+const TYPES = ['integer', 'float', 'utf8', 'utf16', 'utf32'] as const
+
 /** The part after a segment's value: `Value:Size/Type-Signedness-Endianness-unit:Unit`. */
 interface Specification {
-  readonly type: 'integer' | 'float' | 'utf8' | 'utf16' | 'utf32'
+  readonly type: (typeof TYPES)[number]
   /** Size in bits. Undefined: the default of the type. */
   readonly size: number | undefined
   readonly little: boolean
-}
-
-const TYPES: Readonly<Record<string, Specification['type']>> = {
-  integer: 'integer',
-  float: 'float',
-  utf8: 'utf8',
-  utf16: 'utf16',
-  utf32: 'utf32',
 }
 
 /**
@@ -101,15 +95,12 @@ export class BinaryParser {
       do {
         const token = parser.take()
         const name = token.kind === 'atom' ? token.name : ''
-        if (name === 'unit') unit = this.#unit()
+        const named = TYPES.find((it) => it === name)
+        if (named !== undefined) type = named
+        else if (name === 'unit') unit = this.#unit()
         else if (name === 'little' || name === 'native') little = true
-        else if (Object.hasOwn(TYPES, name)) type = TYPES[name] as Specification['type']
         else if (!['big', 'signed', 'unsigned'].includes(name)) {
-          throw parser.fail(
-            'this type of segment is not supported',
-            token,
-            `supported are ${Object.keys(TYPES).join(', ')}`,
-          )
+          throw parser.fail('this type of segment is not supported', token, `supported are ${TYPES.join(', ')}`)
         }
       } while (parser.skip('-'))
     }
@@ -130,7 +121,7 @@ export class BinaryParser {
 
   #integer(out: BitWriter, value: number | bigint, { size = 8, little }: Specification, at: Token): void {
     this.#chargeBits(size, at)
-    if (size === 8 && typeof value === 'number') out.byte(value & 0xff)
+    if (size === 8 && typeof value === 'number') out.write([value & 0xff])
     else out.integer(BigInt(value), size, little)
   }
 
@@ -150,7 +141,7 @@ export class BinaryParser {
       }
       const bytes = Buffer.from(text, type === 'utf8' ? 'utf8' : 'latin1')
       this.#chargeBits(bytes.length * 8, at)
-      return out.bytes(bytes)
+      return out.write(bytes)
     }
 
     for (const char of text) {
@@ -173,78 +164,49 @@ export class BinaryParser {
 /** Assembles a binary from bits. */
 class BitWriter {
   #bytes = Buffer.alloc(64)
-  /** Number of bits written. */
-  length = 0
+  #bitLength = 0
 
-  /** Writes whole bytes, at any bit position. */
-  bytes(bytes: Uint8Array): void {
-    this.#reserve(bytes.length * 8)
-    if (this.length % 8 === 0) {
-      this.#bytes.set(bytes, this.length / 8)
-      this.length += bytes.length * 8
-    } else {
-      for (const byte of bytes) this.#bits(byte, 8)
+  /** Writes the first `size` bits of `bytes`, at any bit position. The remaining bits must be zero. */
+  write(bytes: Uint8Array | readonly number[], size = bytes.length * 8): void {
+    const shift = this.#bitLength % 8
+    let at = Math.floor(this.#bitLength / 8)
+    this.#bitLength += size
+
+    const needed = at + bytes.length + 1
+    if (needed > this.#bytes.length)
+      this.#bytes = Buffer.concat([this.#bytes], Math.max(needed, 2 * this.#bytes.length))
+    if (shift === 0) return this.#bytes.set(bytes, at)
+    for (const byte of bytes) {
+      this.#bytes[at] = (this.#bytes[at] as number) | (byte >> shift)
+      this.#bytes[++at] = byte << (8 - shift)
     }
-  }
-
-  byte(value: number): void {
-    this.#reserve(8)
-    if (this.length % 8 !== 0) return this.#bits(value, 8)
-    this.#bytes[this.length / 8] = value
-    this.length += 8
   }
 
   /** Writes the lowest `size` bits of an integer. */
   integer(value: bigint, size: number, little: boolean): void {
     if (size === 0) return
-    const partial = size % 8
     const count = Math.ceil(size / 8)
-    const hex = BigInt.asUintN(size, value)
-      .toString(16)
-      .padStart(count * 2, '0')
-    const big = Buffer.from(hex, 'hex')
-
-    this.#reserve(size)
+    const unusedBits = count * 8 - size
+    const bits = BigInt.asUintN(size, value) << BigInt(little ? 0 : unusedBits)
+    const bytes = Buffer.from(bits.toString(16).padStart(count * 2, '0'), 'hex')
     if (little) {
-      // After reversal, the most significant byte is last. Only that byte can be partial.
-      big.reverse()
-      this.bytes(partial === 0 ? big : big.subarray(0, -1))
-      if (partial !== 0) this.#bits(big.at(-1) as number, partial)
-    } else {
-      if (partial !== 0) this.#bits(big[0] as number, partial)
-      this.bytes(partial === 0 ? big : big.subarray(1))
+      // Only the most significant byte can be partial, and it comes last.
+      bytes[0] = (bytes[0] as number) << unusedBits
+      bytes.reverse()
     }
+    this.write(bytes, size)
   }
 
   float(value: number, size: 32 | 64, little: boolean): void {
     const buffer = Buffer.alloc(size / 8)
     if (size === 64) buffer.writeDoubleBE(value)
     else buffer.writeFloatBE(value)
-    this.bytes(little ? buffer.reverse() : buffer)
+    this.write(little ? buffer.reverse() : buffer)
   }
 
   /** Returns a copy of the written bytes, and the number of bits used in the last byte (0 if it is complete). */
   finish(): { bytes: Uint8Array; bits: number } {
-    const bytes = new Uint8Array(this.#bytes.subarray(0, Math.ceil(this.length / 8)))
-    return { bytes, bits: this.length % 8 }
-  }
-
-  #bits(value: number, count: number): void {
-    this.#reserve(count)
-    for (let bit = count - 1; bit >= 0; bit--) {
-      if ((value >> bit) & 1) {
-        const at = this.length >> 3
-        this.#bytes[at] = (this.#bytes[at] as number) | (0x80 >> (this.length & 7))
-      }
-      this.length++
-    }
-  }
-
-  #reserve(bits: number): void {
-    const needed = Math.ceil((this.length + bits) / 8)
-    if (needed <= this.#bytes.length) return
-    const grown = Buffer.alloc(Math.max(needed, this.#bytes.length * 2))
-    grown.set(this.#bytes)
-    this.#bytes = grown
+    const bytes = new Uint8Array(this.#bytes.subarray(0, Math.ceil(this.#bitLength / 8)))
+    return { bytes, bits: this.#bitLength % 8 }
   }
 }

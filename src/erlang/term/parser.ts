@@ -11,6 +11,7 @@ import {
   ExternalFun,
   Float,
   ImproperList,
+  isList,
   NativeRecord,
   type Term,
   Tuple,
@@ -18,195 +19,19 @@ import {
 import { type Kind, TokenReader } from './token-reader.ts'
 import type { Token } from './tokenizer.ts'
 
-/** A container whose opening bracket has been read. The parser adds its elements one by one. */
-abstract class Container {
-  protected readonly parser: TokenReader
-
-  constructor(parser: TokenReader) {
-    this.parser = parser
-  }
-
-  /** Whether the container ends immediately. If so, reads the closing bracket. Called once, before `add`. */
-  isEmpty(): boolean {
-    return this.parser.skip('}')
-  }
-
-  /** Adds an element and reads the punctuation after it. Returns true if that closes the container. */
-  abstract add(term: Term): boolean
-
-  /** The finished term. */
-  abstract term(): Term
-
-  /** Reads a comma or the closing bracket. Returns whether it was the bracket. */
-  protected isClosed(): boolean {
-    if (this.parser.skip(',')) return false
-    this.parser.expect('}', '"," or "}"')
-    return true
-  }
-}
-
-class TupleContainer extends Container {
-  readonly #tuple = new Tuple(0)
-
-  override add(term: Term): boolean {
-    this.#tuple.push(term)
-    return this.isClosed()
-  }
-
-  override term(): Term {
-    return this.#tuple
-  }
-}
-
-/** A list. A chain of tails such as `[1|[2|[3]]]` is read as one list, without nesting. */
-class ListContainer extends Container {
-  readonly #elements: Term[] = []
-  #tail: Term = []
-  #isTail = false
-  /** Number of closing brackets to read, including one for each nested tail. */
-  #open = 1
-
-  override isEmpty(): boolean {
-    return this.parser.skip(']')
-  }
-
-  override add(term: Term): boolean {
-    const { parser } = this
-    if (this.#isTail) {
-      this.#tail = term
-      return this.#close(0)
-    }
-
-    this.#elements.push(term)
-    if (parser.skip(',')) return false
-    if (parser.skip('|')) {
-      if (!parser.skip('[')) {
-        this.#isTail = true
-        return false
-      }
-      this.#open++
-      return parser.skip(']') ? this.#close(1) : false
-    }
-
-    parser.expect(']', '",", "|" or "]"')
-    return this.#close(1)
-  }
-
-  #close(closed: number): true {
-    for (let i = closed; i < this.#open; i++) this.parser.expect(']')
-    return true
-  }
-
-  override term(): Term {
-    const tail = this.#tail
-    if (!Array.isArray(tail) || tail instanceof Tuple) return new ImproperList(this.#elements, tail)
-    // Only a string literal reaches this point. The elements of other list tails were added directly.
-    return this.#elements.concat(tail as readonly Term[])
-  }
-}
-
-class MapContainer extends Container {
-  readonly #form: NonNullable<DecodeOptions['maps']>
-  readonly #start: Token
-  readonly #pairs: [Term, Term][] = []
-  readonly #seen = new Set<unknown>()
-  /** The first token of the current key. Undefined while a value is expected. */
-  #keyAt: Token | undefined
-  #key: Term
-
-  constructor(parser: TokenReader, form: NonNullable<DecodeOptions['maps']>, start: Token) {
-    super(parser)
-    this.#form = form
-    this.#start = start
-    this.#keyAt = parser.token
-  }
-
-  override add(term: Term): boolean {
-    const { parser } = this
-    if (this.#keyAt === undefined) {
-      this.#pairs.push([this.#key, term])
-      const closed = this.isClosed()
-      this.#keyAt = parser.token
-      return closed
-    }
-
-    const identity = termKey(term)
-    if (this.#seen.has(identity)) throw parser.fail('the map has this key twice', this.#keyAt)
-    this.#seen.add(identity)
-    parser.expect('=>')
-    this.#key = term
-    this.#keyAt = undefined
-    return false
-  }
-
-  override term(): Term {
-    if (this.#form === 'map') return new Map(this.#pairs)
-    const result: Record<string, Term> = {}
-    for (const [key, value] of this.#pairs) {
-      const name = atomName(key) ?? (this.#form === 'object' ? this.#keyToString(key) : undefined)
-      if (name === undefined) return new Map(this.#pairs)
-      setProperty(result, name, value)
-    }
-    return result
-  }
-
-  #keyToString(key: Term): string {
-    if (typeof key === 'string' || typeof key === 'number' || typeof key === 'bigint') return String(key)
-    throw this.parser.fail("a map key is not an atom, string or number (maps: 'object')", this.#start)
-  }
-}
-
-/** A native record, `#module:name{field = Value}`. */
-class RecordContainer extends Container {
-  readonly #module: Atom
-  readonly #name: Atom
-  readonly #fields = new Map<Atom, Term>()
-  #field: Atom | undefined
-
-  constructor(parser: TokenReader, module: Atom, name: Atom) {
-    super(parser)
-    this.#module = module
-    this.#name = name
-  }
-
-  override isEmpty(): boolean {
-    if (super.isEmpty()) return true
-    this.#readField()
-    return false
-  }
-
-  #readField(): void {
-    const at = this.parser.token
-    const field = this.parser.atom()
-    if (this.#fields.has(field)) throw this.parser.fail(`the record has the field ${quoteAtom(field.name)} twice`, at)
-    this.parser.expect('=')
-    this.#field = field
-  }
-
-  override add(term: Term): boolean {
-    this.#fields.set(this.#field as Atom, term)
-    if (this.isClosed()) return true
-    this.#readField()
-    return false
-  }
-
-  override term(): Term {
-    // This syntax can only refer to records that their module exports.
-    return new NativeRecord(this.#module, this.#name, this.#fields, 1)
-  }
-}
-
-interface ParserOptions extends DecodeOptions {
-  readonly creation?: ((node: string) => number | undefined) | undefined
-}
+/**
+ * Reads a container whose opening bracket has been read. It yields when it needs a nested term, and is resumed with that
+ * term. Unlike recursion, this cannot overflow the stack.
+ */
+type Container = Generator<undefined, Term, Term>
 
 /** Parses one input string. */
 class Parser extends TokenReader {
   readonly #binaries: BinaryParser
-  readonly #options: ParserOptions
+  readonly #options: ParseOptions
   readonly #maxDepth: number
 
-  constructor(text: string, options: ParserOptions, limits: Pick<Limits, 'termDepth' | 'inflatedBytes'>) {
+  constructor(text: string, options: ParseOptions, limits: Pick<Limits, 'termDepth' | 'inflatedBytes'>) {
     super(text)
     this.#options = options
     this.#maxDepth = limits.termDepth
@@ -234,26 +59,19 @@ class Parser extends TokenReader {
     return terms
   }
 
-  /**
-   * Reads a term. Keeps the enclosing containers in a list instead of recursing, so that nesting can't overflow the
-   * stack.
-   */
   #term(): Term {
     const stack: Container[] = []
     for (;;) {
       const opened = this.#open(stack.length)
-      if (opened !== undefined) {
-        stack.push(opened)
-        if (!opened.isEmpty()) continue
-      }
+      if (opened !== undefined) stack.push(opened)
 
-      let term = opened === undefined ? this.#leaf() : (stack.pop() as Container).term()
-      for (let container = stack.at(-1); ; container = stack.at(-1)) {
-        if (container === undefined) return term
-        if (!container.add(term)) break
+      // A container that has just been opened ignores the term.
+      let term = opened === undefined ? this.#leaf() : undefined
+      for (let step = stack.at(-1)?.next(term); step?.done; step = stack.at(-1)?.next(term)) {
         stack.pop()
-        term = container.term()
+        term = step.value
       }
+      if (stack.length === 0) return term
     }
   }
 
@@ -263,9 +81,95 @@ class Parser extends TokenReader {
     if (token.kind !== 'mark' || (token.text !== '{' && token.text !== '[' && token.text !== '#')) return undefined
     if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`)
     this.take()
-    if (token.text === '{') return new TupleContainer(this)
-    if (token.text === '[') return new ListContainer(this)
-    return this.#hash(token)
+    if (token.text === '{') return this.#tuple()
+    if (token.text === '[') return this.#list()
+    return this.skip('{') ? this.#map(token) : this.#record(token)
+  }
+
+  /** Yields the first token of each element, and reads the commas and the closing brace. */
+  *#elementsInBraces(): Iterable<Token> {
+    if (this.skip('}')) return
+    do yield this.token
+    while (this.skip(','))
+    this.expect('}', '"," or "}"')
+  }
+
+  *#tuple(): Container {
+    const tuple = new Tuple(0)
+    for (const _ of this.#elementsInBraces()) tuple.push(yield)
+    return tuple
+  }
+
+  /** A chain of tails such as `[1|[2|[3]]]` is read as one list, without nesting. */
+  *#list(): Container {
+    const elements: Term[] = []
+    let tail: Term = []
+    let openBrackets = 1
+    while (!this.at(']')) {
+      do elements.push(yield)
+      while (this.skip(','))
+      if (this.at(']')) break
+
+      this.expect('|', '",", "|" or "]"')
+      if (!this.skip('[')) {
+        tail = yield
+        break
+      }
+      openBrackets++
+    }
+    for (; openBrackets > 0; openBrackets--) this.expect(']')
+
+    // A string literal is a list too.
+    return isList(tail) ? elements.concat(tail) : new ImproperList(elements, tail)
+  }
+
+  *#map(hash: Token): Container {
+    const pairs: [Term, Term][] = []
+    const seen = new Set<unknown>()
+    for (const start of this.#elementsInBraces()) {
+      const key = yield
+      const identity = termKey(key)
+      if (seen.has(identity)) throw this.fail('the map has this key twice', start)
+      seen.add(identity)
+      this.expect('=>')
+      pairs.push([key, yield])
+    }
+
+    const { maps } = this.#options
+    if (maps === 'map') return new Map(pairs)
+    const result: Record<string, Term> = {}
+    for (const [key, value] of pairs) {
+      const name = atomName(key) ?? (maps === 'object' ? this.#propertyName(key, hash) : undefined)
+      if (name === undefined) return new Map(pairs)
+      setProperty(result, name, value)
+    }
+    return result
+  }
+
+  #propertyName(key: Term, map: Token): string {
+    if (typeof key === 'string' || typeof key === 'number' || typeof key === 'bigint') return String(key)
+    throw this.fail("a map key is not an atom, string or number (maps: 'object')", map)
+  }
+
+  /** A native record, `#module:name{field = Value}`. */
+  *#record(hash: Token): Container {
+    if (this.token.kind !== 'atom') throw this.unexpected('"{" after "#"')
+    const module = this.atom()
+    if (!this.skip(':')) {
+      throw this.fail('the definition of this record is unknown', hash, 'write the tuple instead: {name, Field, …}')
+    }
+    const name = this.atom()
+    this.expect('{')
+
+    const fields = new Map<Atom, Term>()
+    for (const start of this.#elementsInBraces()) {
+      const field = this.atom()
+      if (fields.has(field)) throw this.fail(`the record has the field ${quoteAtom(field.name)} twice`, start)
+      this.expect('=')
+      fields.set(field, yield)
+    }
+    // This syntax can only refer to records that their module exports.
+    return new NativeRecord(module, name, fields, 1)
   }
 
   #leaf(): Term {
@@ -307,19 +211,6 @@ class Parser extends TokenReader {
       this.take()
     }
     return list
-  }
-
-  /** Reads what follows a `#`: a map, or a native record, `#module:name{…}`. */
-  #hash(hash: Token): Container {
-    if (this.skip('{')) return new MapContainer(this, this.#options.maps ?? 'auto', hash)
-    if (this.token.kind !== 'atom') throw this.unexpected('"{" after "#"')
-    const module = this.atom()
-    if (!this.skip(':')) {
-      throw this.fail('the definition of this record is unknown', hash, 'write the tuple instead: {name, Field, …}')
-    }
-    const name = this.atom()
-    this.expect('{')
-    return new RecordContainer(this, module, name)
   }
 
   /** `fun lists:sum/1`. */

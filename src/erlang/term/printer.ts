@@ -20,31 +20,22 @@ export interface PrintOptions {
 /** Like `print`, for any value. */
 export function printValue(value: unknown, options: PrintOptions = {}): string {
   const pieces = new Printer(options).run(value)
-  if (options.indent === undefined || options.indent <= 0) return oneLine(pieces)
+  if (options.indent === undefined || options.indent <= 0) return pieces.map(({ text }) => text).join('')
   return wrapLines(pieces, options.width ?? 80, options.indent)
 }
 
 const ELLIPSIS = '...'
 
-/** A container whose contents are being printed. */
-interface Frame {
-  readonly value: object
-  readonly close: string
-  readonly parts: Iterator<readonly [Separator, unknown]>
-  readonly open: Extract<Piece, { kind: 'open' }>
-  /** The length of the output before this container. */
-  readonly start: number
-  empty: boolean
-}
+/** Prints a container's contents. It yields each nested container, which must be printed before it continues. */
+type Container = Generator<Container, undefined>
 
 /** Walks a value without recursion, so that printing works even if little stack is left. */
 class Printer {
   readonly #depth: number
   readonly #limit: number
   readonly #pieces: Piece[] = []
-  readonly #frames: Frame[] = []
   /** The containers that enclose the current value, to detect cycles. */
-  readonly #ancestors = new Set<object>()
+  readonly #ancestors = new Set<unknown>()
   /** Characters printed so far. */
   #length = 0
 
@@ -54,29 +45,12 @@ class Printer {
   }
 
   run(term: unknown): readonly Piece[] {
-    this.#value(term)
-    for (let frame = this.#frames.at(-1); frame !== undefined; frame = this.#frames.at(-1)) {
-      const next = frame.parts.next()
-      if (next.done === true) {
-        this.#close(frame)
-        continue
-      }
-
-      const [separator, value] = next.value
-      if (separator === ' => ' || separator === ' = ') {
-        frame.open.leaves = false
-        this.#text(separator)
-      } else if (!frame.empty) {
-        this.#add({ kind: 'break', text: separator })
-      }
-
-      frame.empty = false
-      if (this.#length < this.#limit) {
-        this.#value(value)
-      } else {
-        this.#text(ELLIPSIS)
-        this.#close(frame)
-      }
+    const root = this.#value(term)
+    const stack = root === undefined ? [] : [root]
+    for (let container = stack.at(-1); container !== undefined; container = stack.at(-1)) {
+      const nested = container.next().value
+      if (nested === undefined) stack.pop()
+      else stack.push(nested)
     }
     return this.#pieces
   }
@@ -90,30 +64,42 @@ class Printer {
     this.#add({ kind: 'text', text })
   }
 
-  /** Prints a simple value, or opens a container. */
-  #value(value: unknown): void {
+  /** Prints a simple value, or returns the container to print. */
+  #value(value: unknown): Container | undefined {
     const shape = this.#shape(value)
-    if (typeof shape === 'string') return this.#text(this.#truncate(shape))
-
-    const container = value as object
-    if (this.#ancestors.has(container)) return this.#text('#Circular')
-    if (this.#frames.length >= this.#depth) return this.#text(ELLIPSIS)
-
-    const outer = this.#frames.at(-1)
-    if (outer !== undefined) outer.open.leaves = false
-    const open = { kind: 'open' as const, text: shape.open, length: 0, leaves: true }
-    const { close, parts } = shape
-    const start = this.#length
-    this.#frames.push({ value: container, close, parts: parts[Symbol.iterator](), open, start, empty: true })
-    this.#ancestors.add(container)
-    this.#add(open)
+    if (typeof shape === 'string') this.#text(this.#truncate(shape))
+    else if (this.#ancestors.has(value)) this.#text('#Circular')
+    else if (this.#ancestors.size >= this.#depth) this.#text(ELLIPSIS)
+    else return this.#container(value, shape)
+    return undefined
   }
 
-  #close(frame: Frame): void {
-    this.#frames.pop()
-    this.#ancestors.delete(frame.value)
-    this.#add({ kind: 'close', text: frame.close })
-    frame.open.length = this.#length - frame.start
+  *#container(value: unknown, shape: Shape): Container {
+    const start = this.#length
+    const open = { kind: 'open' as const, text: shape.open, length: 0, leaves: true }
+    this.#ancestors.add(value)
+    this.#add(open)
+
+    let isFirst = true
+    for (const [separator, part] of shape.parts) {
+      const followsKey = separator === ' => ' || separator === ' = '
+      if (!isFirst) this.#add({ kind: followsKey ? 'text' : 'break', text: separator })
+      isFirst = false
+      if (followsKey) open.leaves = false
+      if (this.#length >= this.#limit) {
+        this.#text(ELLIPSIS)
+        break
+      }
+
+      const nested = this.#value(part)
+      if (nested === undefined) continue
+      open.leaves = false
+      yield nested
+    }
+
+    this.#ancestors.delete(value)
+    this.#add({ kind: 'close', text: shape.close })
+    open.length = this.#length - start
   }
 
   #shape(value: unknown): string | Shape {
@@ -226,19 +212,10 @@ function positional(digits: string, exponent: number): string {
  * A piece of output. An opening bracket records the length of its container on one line, and whether the container
  * holds only simple values (`leaves`).
  */
-export type Piece =
-  | { readonly kind: 'text'; readonly text: string }
+type Piece =
   | { readonly kind: 'open'; readonly text: string; length: number; leaves: boolean }
-  | { readonly kind: 'close'; readonly text: string }
-  /** A comma or a bar. A line may break after it. */
-  | { readonly kind: 'break'; readonly text: string }
-
-/** Joins the pieces on one line. */
-export function oneLine(pieces: readonly Piece[]): string {
-  let out = ''
-  for (const { text } of pieces) out += text
-  return out
-}
+  /** A `break` is a comma or a bar, after which a line may break. */
+  | { readonly kind: 'text' | 'break' | 'close'; readonly text: string }
 
 interface Level {
   readonly indent: number
@@ -253,7 +230,7 @@ interface Level {
  * spaces. A single pass, following Oppen ("Prettyprinting", 1980): brackets that do not fit on the rest of the line are
  * broken, outer ones first.
  */
-export function wrapLines(pieces: readonly Piece[], width: number, step: number): string {
+function wrapLines(pieces: readonly Piece[], width: number, step: number): string {
   const levels: Level[] = []
   let level: Level = { indent: 0, broken: false, packed: false }
   let out = ''
@@ -326,7 +303,7 @@ export abstract class TermObject implements Printable {
   }
 }
 
-export function isPrintable(value: object): value is Printable {
+function isPrintable(value: object): value is Printable {
   return typeof (value as Partial<Printable>)[printed] === 'function'
 }
 

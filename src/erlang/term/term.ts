@@ -13,7 +13,6 @@ import {
   type Separator,
   type Shape,
   TermObject,
-  Verbatim,
 } from './printer.ts'
 import { brandClass, isMap, isPlainObject } from './type-guards.ts'
 import { typesOf, withTypes } from './type-registry.ts'
@@ -369,8 +368,7 @@ export class NativeRecord extends TermObject {
 
   override [printed](): Shape {
     const open = `#${quoteAtom(this.module.name)}:${quoteAtom(this.name.name)}{`
-    const pairs = Array.from(this.fields, ([field, value]) => [new Verbatim(quoteAtom(field.name)), value] as const)
-    return { open, close: '}', parts: paired(pairs, ' = ') }
+    return { open, close: '}', parts: paired(this.fields, ' = ') }
   }
 }
 

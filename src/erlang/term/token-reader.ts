@@ -1,4 +1,4 @@
-import { type Atom, atom, MAX_ATOM_CHARACTERS } from './atom.ts'
+import { type Atom, atom, isTooLongForAtom, MAX_ATOM_CHARACTERS } from './atom.ts'
 import { type Token, Tokenizer } from './tokenizer.ts'
 
 /** Narrows `Token` to the given kind. */
@@ -64,18 +64,15 @@ export class TokenReader {
     }
 
     const token = this.#token
-    if (token.kind === 'integer') {
-      this.take()
-      const value = negative && token.value !== 0 ? -token.value : token.value
-      return { ...token, start: first.start, value }
-    }
-    if (token.kind === 'float') {
-      this.take()
-      return { ...token, start: first.start, value: negative ? -token.value : token.value }
+    if (token.kind !== 'integer' && token.kind !== 'float') {
+      if (token !== first) throw this.noTerm()
+      return undefined
     }
 
-    if (token !== first) throw this.noTerm()
-    return undefined
+    this.take()
+    // Only a float has a negative zero.
+    if (!negative || (token.kind === 'integer' && token.value === 0)) return token
+    return { ...token, value: -token.value } as typeof token
   }
 
   /** Creates the error for a missing term. */
@@ -87,39 +84,27 @@ export class TokenReader {
   atom(): Atom {
     const token = this.#token
     if (token.kind !== 'atom') throw this.unexpected('an atom')
-    if (token.name.length > MAX_ATOM_CHARACTERS && [...token.name].length > MAX_ATOM_CHARACTERS) {
-      throw this.fail(`an atom has at most ${MAX_ATOM_CHARACTERS} characters`)
-    }
+    if (isTooLongForAtom(token.name)) throw this.fail(`an atom has at most ${MAX_ATOM_CHARACTERS} characters`)
     this.take()
     return atom(token.name)
   }
 }
 
+const TOKEN_NAMES = {
+  end: 'the end of the text',
+  dot: 'a dot',
+  string: 'a string',
+  sigil: 'a string',
+  integer: 'an integer',
+  float: 'a float',
+}
+
 /** Describes a token in an error message. */
 function describeToken(token: Token): string {
-  switch (token.kind) {
-    case 'end':
-      return 'the end of the text'
-    case 'dot':
-      return 'a dot'
-    case 'variable':
-      return `the variable ${token.text}`
-    case 'string':
-      return 'a string'
-    case 'atom':
-      return `the atom ${token.name.length > 40 ? `${token.name.slice(0, 40)}…` : token.name}`
-    case 'integer':
-      return 'an integer'
-    case 'float':
-      return 'a float'
-    case 'mark':
-    case 'word':
-      return JSON.stringify(token.text)
-    case 'sigil':
-      return 'a string'
-    case 'identifier':
-      return `a ${token.type}`
-  }
+  if (token.kind === 'variable') return `the variable ${token.text}`
+  if (token.kind === 'atom') return `the atom ${token.name.length > 40 ? `${token.name.slice(0, 40)}…` : token.name}`
+  if (token.kind === 'identifier') return `a ${token.type}`
+  return token.kind === 'mark' || token.kind === 'word' ? JSON.stringify(token.text) : TOKEN_NAMES[token.kind]
 }
 
 const MAP_HINT = 'a map is written #{key => Value}'

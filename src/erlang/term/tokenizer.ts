@@ -1,9 +1,10 @@
+import { RESERVED_WORDS } from './atom.ts'
 import { ParseError } from './errors.ts'
 
 /** A token in Erlang source, located at `text.slice(start, end)`. */
 export type Token = Positioned &
   (
-    | { readonly kind: 'atom'; readonly name: string; readonly quoted: boolean }
+    | { readonly kind: 'atom'; readonly name: string }
     | { readonly kind: 'string'; readonly text: string }
     | { readonly kind: 'sigil'; readonly text: string }
     | { readonly kind: 'integer'; readonly value: number | bigint }
@@ -32,14 +33,6 @@ const FRACTION = /\.\d[\d_]*(?:[eE][-+]?\d[\d_]*)?/y
 const PUNCTUATION = /<<|>>|=>|:=|[\s\S]/uy
 /** The form in which `print` writes a pid, port or reference: node, numbers and creation. */
 const IDENTIFIER = /#(Pid|Port|Ref)<(?:([a-z][\w@]*)|'((?:[^'\\]|\\[\s\S]){0,2600})')\.([\d.]{1,60}(?:\/\d{1,10})?)>/y
-
-// Without `maybe` and `else`: they are reserved only since OTP 27, and older releases print them without quotes.
-const RESERVED_WORDS = new Set(
-  (
-    'after and andalso band begin bnot bor bsl bsr bxor case catch cond div end fun if let not of or orelse receive ' +
-    'rem try when xor'
-  ).split(' '),
-)
 
 const ESCAPES: Readonly<Record<string, number>> = { b: 8, d: 127, e: 27, f: 12, n: 10, r: 13, s: 32, t: 9, v: 11 }
 
@@ -74,30 +67,27 @@ export class Tokenizer {
     if (char === '"') return { kind: 'string', ...this.#string(start) }
     if (char === "'") {
       const { text: name, end } = this.#quoted(start, "'", 'quoted atom')
-      return { kind: 'atom', name, quoted: true, start, end }
+      return { kind: 'atom', name, start, end }
     }
     if (char === '$') return this.#character(start)
     if (char === '~' && text[start + 1] === '"') {
       return { ...this.#string(start + 1), kind: 'sigil', start }
     }
 
-    const name = this.#match(ATOM)
+    const name = this.#match(ATOM)?.[0]
     if (name !== undefined) {
       const end = this.#position
-      return RESERVED_WORDS.has(name)
-        ? { kind: 'word', text: name, start, end }
-        : { kind: 'atom', name, quoted: false, start, end }
+      // `maybe` and `else` are reserved only since OTP 27, and older releases print them without quotes.
+      const isReserved = RESERVED_WORDS.has(name) && name !== 'maybe' && name !== 'else'
+      return isReserved ? { kind: 'word', text: name, start, end } : { kind: 'atom', name, start, end }
     }
-    const variable = this.#match(VARIABLE)
+    const variable = this.#match(VARIABLE)?.[0]
     if (variable !== undefined) return { kind: 'variable', text: variable, start, end: this.#position }
 
-    if (char === '#') {
-      IDENTIFIER.lastIndex = start
-      const found = IDENTIFIER.exec(text)
-      if (found !== null) return this.#identifier(found, start)
-    }
+    const identifier = this.#match(IDENTIFIER)
+    if (identifier !== undefined) return this.#identifier(identifier, start)
     if (char === '.' && endsTerm(text.charCodeAt(start + 1))) return { kind: 'dot', start, end: start + 1 }
-    return { kind: 'mark', text: this.#match(PUNCTUATION) as string, start, end: this.#position }
+    return { kind: 'mark', text: this.#match(PUNCTUATION)?.[0] as string, start, end: this.#position }
   }
 
   /** Skips white space and comments. */
@@ -117,12 +107,12 @@ export class Tokenizer {
   }
 
   /** Matches a pattern at the current position, and advances past the match. */
-  #match(pattern: RegExp): string | undefined {
+  #match(pattern: RegExp): RegExpExecArray | undefined {
     pattern.lastIndex = this.#position
     const found = pattern.exec(this.text)
     if (found === null) return undefined
     this.#position = pattern.lastIndex
-    return found[0]
+    return found
   }
 
   #identifier([whole, type = '', bare, quoted, numbers = '']: RegExpExecArray, start: number): Token {
@@ -140,7 +130,7 @@ export class Tokenizer {
       const fraction = this.#digits(FRACTION)
       token =
         fraction === undefined
-          ? { kind: 'integer', value: toInteger(digits), start, end: this.#position }
+          ? { kind: 'integer', value: fromBase(digits, 10), start, end: this.#position }
           : { kind: 'float', value: Number(digits + fraction), start, end: this.#position }
     }
 
@@ -157,7 +147,7 @@ export class Tokenizer {
   /** Matches digits and removes the underscores between them. */
   #digits(pattern: RegExp): string | undefined {
     const start = this.#position
-    const digits = this.#match(pattern)
+    const digits = this.#match(pattern)?.[0]
     if (digits === undefined || !digits.includes('_')) return digits
     if (/(?<![0-9a-zA-Z])_|_(?![0-9a-zA-Z])/.test(digits))
       throw this.fail('an underscore must be between two digits', start)
@@ -283,6 +273,7 @@ function endsTerm(next: number): boolean {
 function fromBase(digits: string, base: number): number | bigint {
   const small = Number.parseInt(digits, base)
   if (Number.isSafeInteger(small)) return small
+  if (base === 10) return BigInt(digits)
   if (base === 16) return BigInt(`0x${digits}`)
 
   const convert = (part: string): bigint => {
@@ -291,9 +282,4 @@ function fromBase(digits: string, base: number): number | bigint {
     return convert(part.slice(0, -low)) * BigInt(base) ** BigInt(low) + convert(part.slice(-low))
   }
   return convert(digits)
-}
-
-function toInteger(digits: string): number | bigint {
-  const small = Number(digits)
-  return Number.isSafeInteger(small) ? small : BigInt(digits)
 }
