@@ -1,6 +1,7 @@
 import { isUtf8 } from 'node:buffer'
 import { inspect } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
+import { sharedAcrossCopies } from '../../base/package-copies.ts'
 import { brandClass } from './type-guards.ts'
 
 /** Longest atom in characters (OTP: `MAX_ATOM_CHARACTERS`). */
@@ -78,22 +79,14 @@ interface Table {
   nextId: number
 }
 
-const table: Table = sharedTable()
-
 /** The atom table is shared by all copies of this package in the process, so that `===` works across them. */
-function sharedTable(): Table {
-  const key = Symbol.for('tsunagi.atom-table.v1')
-  const scope = globalThis as { [key]?: Table }
-  if (scope[key] !== undefined) return scope[key]
-
+const table = sharedAcrossCopies('atom-table.v1', (): Table => {
   const atoms = new Map<string, WeakRef<Atom>>()
   const collected = new FinalizationRegistry<string>((name) => {
     if (atoms.get(name)?.deref() === undefined) atoms.delete(name)
   })
-  const created: Table = { AtomClass: AtomImpl, atoms, collected, recent: new Map(), nextId: 0 }
-  Object.defineProperty(scope, key, { value: created })
-  return created
-}
+  return { AtomClass: AtomImpl, atoms, collected, recent: new Map(), nextId: 0 }
+})
 
 /**
  * Returns the atom with this text: `atom('ok')`.
@@ -120,15 +113,15 @@ function remember(found: Atom): Atom {
 
 /** Whether {@link atom} accepts a name. */
 export function fitsAtom(name: string): boolean {
-  return !isTooLong(name) && name.isWellFormed()
+  return !isTooLongForAtom(name) && name.isWellFormed()
 }
 
-function isTooLong(name: string): boolean {
+export function isTooLongForAtom(name: string): boolean {
   return name.length > MAX_ATOM_CHARACTERS && [...name].length > MAX_ATOM_CHARACTERS
 }
 
 function createAtom(name: string): Atom {
-  if (isTooLong(name)) {
+  if (isTooLongForAtom(name)) {
     throw new TsunagiError('ERR_ENCODE', `an atom has at most ${MAX_ATOM_CHARACTERS} characters, got ${name.length}`)
   }
   if (!name.isWellFormed()) {
@@ -151,24 +144,15 @@ export function isAtom(value: unknown): value is Atom {
 
 /** The name of the atom that a value represents (`nil` for `null`), or undefined if it is not an atom. */
 export function atomName(value: unknown): string | undefined {
-  switch (value) {
-    case true:
-      return 'true'
-    case false:
-      return 'false'
-    case null:
-      return 'nil'
-    case undefined:
-      return 'undefined'
-    default:
-      return isAtom(value) ? value.name : undefined
-  }
+  if (typeof value === 'boolean' || value === undefined) return String(value)
+  if (value === null) return 'nil'
+  return isAtom(value) ? value.name : undefined
 }
 
 /** The class of atom objects, for fast checks in the encoder and decoder. */
 export const AtomClass = table.AtomClass
 
-const RESERVED_WORDS = new Set(
+export const RESERVED_WORDS: ReadonlySet<string> = new Set(
   (
     'after and andalso band begin bnot bor bsl bsr bxor case catch cond div else end fun if let maybe not of or ' +
     'orelse receive rem try when xor'
@@ -222,7 +206,7 @@ export function atomFromUtf8(bytes: Buffer, start: number, length: number): Atom
   const text = bytes.subarray(start, end)
   if (!isUtf8(text)) return undefined
   const name = text.toString('utf8')
-  if (name.length > MAX_ATOM_CHARACTERS && [...name].length > MAX_ATOM_CHARACTERS) return undefined
+  if (isTooLongForAtom(name)) return undefined
   const found = atom(name)
   slots[slot] = found
   return found

@@ -30,39 +30,28 @@ const INITIAL_BYTES = 4096
 const MAX_LOOP_BYTES = 64
 const NO_ATOMS: readonly Atom[] = []
 
-interface EncodeContext {
-  readonly writer: Writer
-  readonly encoder: Encoder
-}
-
 /** Reused between calls. Undefined during a call, because a getter in the value could call `encode` again. */
-let cachedContext: EncodeContext | undefined
+let cachedEncoder: Encoder | undefined
 
-function createContext(): EncodeContext {
-  const writer = new Writer(INITIAL_BYTES)
-  return { writer, encoder: new Encoder(writer) }
-}
-
-function acquireContext(): EncodeContext {
-  const context = cachedContext ?? createContext()
-  cachedContext = undefined
-  return context
+function acquireEncoder(): Encoder {
+  const encoder = cachedEncoder ?? new Encoder(new Writer(INITIAL_BYTES))
+  cachedEncoder = undefined
+  return encoder
 }
 
 /** Appends a term to the writer's contents, and returns a copy of all the bytes. */
-function writeTerm(term: Term, context: EncodeContext): Buffer {
-  const { writer, encoder } = context
+function writeTerm(term: Term, encoder: Encoder): Buffer {
   try {
     encoder.write(term)
   } catch (error) {
     throw withErrorPath(term, error, encoder)
   }
 
-  const { bytes: source, position } = writer
+  const { bytes: source, position } = encoder.out
   const bytes = NodeBuffer.allocUnsafe(position)
   if (position > MAX_LOOP_BYTES) source.copy(bytes, 0, 0, position)
   else for (let i = 0; i < position; i++) bytes[i] = source[i] as number
-  writer.reset()
+  encoder.out.reset()
   encoder.refs = undefined
   encoder.types = undefined
   encoder.marks = 'all'
@@ -70,7 +59,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   encoder.forBeam = false
   encoder.anyKeys = false
   encoder.undefinedAtomMarks = 0
-  cachedContext = context
+  cachedEncoder = encoder
   return bytes
 }
 
@@ -87,12 +76,12 @@ export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer
   const term = options === undefined ? (value as Term) : toOutgoingTerm(value, options)
   const compressed = options?.compressed ?? false
   if (typeof compressed !== 'boolean') integer(0, 9, 'true, false or a level')(compressed, 'compressed')
-  const context = acquireContext()
-  context.encoder.stringKeys = options?.keys === 'strings'
-  context.encoder.marks = 'non-terms'
-  context.writer.limits = BUFFER_LIMITS
-  context.writer.u8(VERSION)
-  const bytes = writeTerm(term, context)
+  const encoder = acquireEncoder()
+  encoder.stringKeys = options?.keys === 'strings'
+  encoder.marks = 'non-terms'
+  encoder.out.limits = BUFFER_LIMITS
+  encoder.out.u8(VERSION)
+  const bytes = writeTerm(term, encoder)
   return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed)
 }
 
@@ -102,12 +91,12 @@ export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer
  */
 export function encodeMarked(value: Sendable, options: EncodeOptions = {}, markBytes = true): Buffer {
   const term = toOutgoingTerm(value, options)
-  const context = acquireContext()
-  context.encoder.stringKeys = options.keys === 'strings'
-  context.encoder.markBytes = markBytes
-  context.writer.limits = typesOf(options)?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
-  context.writer.u8(VERSION)
-  return writeTerm(term, context)
+  const encoder = acquireEncoder()
+  encoder.stringKeys = options.keys === 'strings'
+  encoder.markBytes = markBytes
+  encoder.out.limits = typesOf(options)?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
+  encoder.out.u8(VERSION)
+  return writeTerm(term, encoder)
 }
 
 /** Options of {@link encodeTerm}. */
@@ -133,12 +122,11 @@ export interface EncodedTermOptions extends EncodeOptions {
  */
 export function encodeTerm(value: Term, options: EncodedTermOptions = {}, registry?: TypeRegistry): EncodedTerm {
   const term = toOutgoingTerm(value, options)
-  const context = acquireContext()
-  const { encoder } = context
+  const encoder = acquireEncoder()
   const forTsunagi = options.forTsunagi === true
   const refs = forTsunagi ? undefined : new AtomList()
 
-  context.writer.limits = forTsunagi ? (registry?.messageLimits ?? DEFAULT_MESSAGE_LIMITS) : BUFFER_LIMITS
+  encoder.out.limits = forTsunagi ? (registry?.messageLimits ?? DEFAULT_MESSAGE_LIMITS) : BUFFER_LIMITS
   encoder.refs = refs
   encoder.sets = undefined
   encoder.types = registry
@@ -149,7 +137,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.anyKeys = options.anyKeys === true
   encoder.undefinedAtomMarks = options.isSnapshot ? VALUE_MARKS : 0
 
-  const bytes = writeTerm(term, context)
+  const bytes = writeTerm(term, encoder)
   return new EncodedTerm(
     bytes,
     refs ? [...refs.atoms] : NO_ATOMS,
@@ -194,29 +182,29 @@ export function withErrorPath(term: unknown, error: unknown, by: Encoder): unkno
   if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error
   if (error instanceof EncodeError && (error.path !== '' || error.message === TOO_DEEP)) return error
 
-  const probe = createContext()
-  probe.encoder.stringKeys = by.stringKeys
-  probe.encoder.types = by.types
-  probe.encoder.anyKeys = by.anyKeys
-  probe.encoder.forBeam = by.forBeam
-  probe.encoder.nativeRecords = by.nativeRecords
+  const probe = new Encoder(new Writer(INITIAL_BYTES))
+  probe.stringKeys = by.stringKeys
+  probe.types = by.types
+  probe.anyKeys = by.anyKeys
+  probe.forBeam = by.forBeam
+  probe.nativeRecords = by.nativeRecords
   return new EncodeError(error.message, locate(term, '', 0, probe))
 }
 
-function locate(value: unknown, path: string, depth: number, probe: EncodeContext): string | undefined {
+function locate(value: unknown, path: string, depth: number, probe: Encoder): string | undefined {
   if (depth > 100) return undefined
   if (value instanceof ExactValue && value.isTentative) return path
-  probe.writer.position = 0
+  probe.out.position = 0
   try {
-    probe.encoder.write(value as Term)
+    probe.write(value as Term)
     return undefined
   } catch {
     // Nothing was written, so the value itself is invalid. Don't search its elements: there could be millions.
     if (typeof value !== 'object' || value === null) return path
-    if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path
+    if (probe.out.position === 0 && !(value instanceof ExactValue)) return path
   }
 
-  for (const [step, child] of children(probe.encoder.types?.encode(value) ?? value)) {
+  for (const [step, child] of children(probe.types?.encode(value) ?? value)) {
     const found = locate(child, path + step, depth + 1, probe)
     if (found !== undefined) return found
   }

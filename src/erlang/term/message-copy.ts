@@ -12,7 +12,7 @@ import { copyLabel, noteFields } from './labeled-maps.ts'
 import { rejectSubclassFields } from './lost-data.ts'
 import { ExternalFun, Float, Fun, ImproperList, type Term, type TermOptions } from './term.ts'
 import { type TypeRegistry, typesOf } from './type-registry.ts'
-import { fromTemplate, MAX_DEPTH, ObjectTemplate, type Template, toTemplate } from './value-template.ts'
+import { BuiltTemplate, fromTemplate, MAX_DEPTH, type Template, toTemplate } from './value-template.ts'
 
 /** Returns the receiver's copy of a message. For the parameters, see {@link messageTemplate}. */
 export function copyMessage(message: Term, terms: TermOptions): Term {
@@ -81,15 +81,6 @@ export function messageBytes(message: unknown, depth = 0): number {
     bytes += estimateBytes(message)
   }
   return bytes
-}
-
-class BuiltTemplate extends ObjectTemplate {
-  readonly copy: () => object
-
-  constructor(copy: () => object) {
-    super()
-    this.copy = copy
-  }
 }
 
 /** The marks of the original decide how a copy is encoded if its receiver sends it on. */

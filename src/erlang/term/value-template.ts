@@ -32,7 +32,7 @@ export function toTemplate(value: unknown, depth = 0, other = giveUp): Template 
   const template = dataTemplate(value, depth, other)
   if (!(template instanceof ObjectTemplate)) return template
   const origin = origins.get(value as object)
-  return origin === undefined ? template : new OriginTemplate(template, origin)
+  return origin === undefined ? template : originTemplate(template, origin)
 }
 
 function dataTemplate(value: unknown, depth: number, other: Fallback): Template | typeof NO_TEMPLATE {
@@ -56,26 +56,27 @@ export function fromTemplate(template: Template): Term {
   return template instanceof ObjectTemplate ? (template.copy() as Term) : template
 }
 
-export abstract class ObjectTemplate {
+abstract class ObjectTemplate {
   abstract copy(): object
 }
 
-/** A value that came from Elixir, such as an array that was a tuple. Its copies go back as the same term. */
-class OriginTemplate extends ObjectTemplate {
-  readonly #template: ObjectTemplate
-  readonly #origin: object
+/** A template for a less common kind of value, which a function builds. */
+export class BuiltTemplate extends ObjectTemplate {
+  readonly copy: () => object
 
-  constructor(template: ObjectTemplate, origin: object) {
+  constructor(copy: () => object) {
     super()
-    this.#template = template
-    this.#origin = origin
+    this.copy = copy
   }
+}
 
-  copy(): object {
-    const copy = this.#template.copy()
-    origins.set(copy, this.#origin)
+/** A value that came from Elixir, such as an array that was a tuple. Its copies go back as the same term. */
+function originTemplate(template: ObjectTemplate, origin: object): ObjectTemplate {
+  return new BuiltTemplate(() => {
+    const copy = template.copy()
+    origins.set(copy, origin)
     return copy
-  }
+  })
 }
 
 class DateTemplate extends ObjectTemplate {
@@ -145,23 +146,14 @@ class LabeledTemplate extends FieldsTemplate {
 }
 
 /** An object with many keys. */
-class TableTemplate extends ObjectTemplate {
-  readonly #keys: readonly string[]
-  readonly #values: ObjectTemplate
-
-  constructor(keys: readonly string[], values: ObjectTemplate) {
-    super()
-    this.#keys = keys
-    this.#values = values
-  }
-
-  copy(): object {
-    const [keys, values] = [this.#keys, this.#values.copy() as unknown[]]
+function tableTemplate(keys: readonly string[], template: ObjectTemplate): ObjectTemplate {
+  return new BuiltTemplate(() => {
+    const values = template.copy() as unknown[]
     // Without a prototype, an object starts as a hash table, and `__proto__` is an ordinary key.
     const table: Record<string, unknown> = Object.create(null)
     for (let i = 0; i < keys.length; i++) table[keys[i] as string] = values[i]
     return Object.setPrototypeOf(table, Object.prototype)
-  }
+  })
 }
 
 function listTemplate(list: readonly unknown[], depth: number, other: Fallback): Template | typeof NO_TEMPLATE {
@@ -186,7 +178,7 @@ function fieldsTemplate(object: object, depth: number, other: Fallback): ObjectT
   const isLabeled = labelOf(object) !== undefined
   if (keys.length > MAX_SPREAD_KEYS && !isLabeled) {
     const values = listTemplate(Object.values(object), depth, other)
-    return values === NO_TEMPLATE ? values : new TableTemplate(keys, values as ObjectTemplate)
+    return values === NO_TEMPLATE ? values : tableTemplate(keys, values as ObjectTemplate)
   }
 
   // A spread of an original struct would share its term, whereas a decoded copy has only an outline.
