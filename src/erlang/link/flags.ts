@@ -138,16 +138,10 @@ export function withImplied(flags: bigint): bigint {
   return flags | required | aliases
 }
 
-/** The names of the bits that are set, lowest first. A bit without a name becomes, for example, `bit 40`. */
+/** The names of the flags that are set, lowest first. */
 export function flagNames(flags: bigint): string[] {
-  const names: string[] = []
-  for (let bit = 0n; flags >> bit !== 0n; bit++) {
-    if (((flags >> bit) & 1n) === 1n) names.push(FLAG_NAMES.get(1n << bit) ?? `bit ${bit}`)
-  }
-  return names
+  return Object.entries(DFLAG).flatMap(([name, flag]) => ((flags & flag) === 0n ? [] : [name]))
 }
-
-const FLAG_NAMES: ReadonlyMap<bigint, string> = new Map(Object.entries(DFLAG).map(([name, flag]) => [flag, name]))
 
 /**
  * Extensions of the distribution protocol, which a Tsunagi node lists in its hello. BEAM nodes list none. The same list

@@ -11,7 +11,7 @@ import * as op from './control.ts'
 import { BEAM_NODE_FLAGS, DFLAG } from './flags.ts'
 import { FRAGMENT_THRESHOLD_BYTES, FragmentScheduler, messageTooLarge, type Source, type Target } from './fragments.ts'
 import { MapSetLayout, type MapSetProbe } from './map-set-layout.ts'
-import { type Framing, MessageWriter } from './message-writer.ts'
+import { MessageWriter } from './message-writer.ts'
 import { Outbox } from './outbox.ts'
 
 /** Options of a {@link LinkSender}. */
@@ -56,8 +56,7 @@ export class LinkSender {
   readonly #fragments: FragmentScheduler
   readonly #sets: MapSetLayout
   readonly #mainWriter: MessageWriter
-  readonly #refs: AtomRefs
-  readonly #framing: Framing
+  readonly #hasHeaders: boolean
   #isForTsunagi = false
   #maxMessageBytes = Number.POSITIVE_INFINITY
   #encodeLimits = BUFFER_LIMITS
@@ -85,9 +84,9 @@ export class LinkSender {
     this.#sets = new MapSetLayout(this.#fragments, mayRunOldElixir ? options.probeMapSets : undefined)
 
     const cached = this.#has(DFLAG.DIST_HDR_ATOM_CACHE)
-    this.#framing = { header: cached || this.#has(DFLAG.FRAGMENTS) }
-    this.#refs = cached ? new OutgoingAtomCache(options.budget) : new NoAtomCache(options.budget)
-    this.#mainWriter = this.#createWriter(this.#outbox.writer, this.#refs)
+    this.#hasHeaders = cached || this.#has(DFLAG.FRAGMENTS)
+    const refs = cached ? new OutgoingAtomCache(options.budget) : new NoAtomCache(options.budget)
+    this.#mainWriter = this.#createWriter(this.#outbox.writer, refs)
   }
 
   /** Bytes that have not left this process yet. */
@@ -392,14 +391,11 @@ export class LinkSender {
   }
 
   #createWriter(out: Writer, refs: AtomRefs): MessageWriter {
-    const { stringKeys } = this.#options
-    const nativeRecords = this.#has(DFLAG.NATIVE_RECORDS)
-    const writer = new MessageWriter(out, this.#framing, refs, {
-      stringKeys,
-      markBytes: this.#isForTsunagi,
-      nativeRecords,
-    })
+    const writer = new MessageWriter(out, this.#hasHeaders, refs)
     out.limits = this.#encodeLimits
+    writer.isForTsunagi = this.#isForTsunagi
+    writer.stringKeys = this.#options.stringKeys
+    writer.nativeRecords = this.#has(DFLAG.NATIVE_RECORDS)
     writer.types = this.#options.types
     writer.maxMessageBytes = this.#maxMessageBytes
     if ((this.#flags & BEAM_NODE_FLAGS) !== BEAM_NODE_FLAGS) writer.marks = 'none'

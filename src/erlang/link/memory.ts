@@ -6,16 +6,12 @@ import type { Carrier, CarrierHandler } from './carrier.ts'
 export interface MemoryOptions {
   /** @internal Whether the carriers report `isHealthy` while the cable works. Default false. */
   readonly reportsHealth?: boolean
-  /** Schedules a delivery. Default `setImmediate`, which delivers one chunk at a time, like a socket. */
-  readonly schedule?: (task: () => void) => void
   /** Required by `slow`. */
   readonly clock?: Clock
   /** Splits written data into chunks of at most this size. Default: no splitting. */
   readonly chunkBytes?: number
   /** `write` returns false while more bytes than this are queued. Default 64 KiB. */
   readonly highWater?: number
-  /** Size of the length prefix during the handshake. Default 2, as on TCP. */
-  readonly prefixBytes?: 2 | 4
 }
 
 /** Two connected carriers, and the simulated cable between them. */
@@ -25,22 +21,9 @@ export interface MemoryPair {
   readonly cable: MemoryCable
 }
 
-/** Simulates network problems in tests. */
-export interface MemoryCable {
-  /** Simulates a partition: all data written from now on is lost, and neither side notices. */
-  cut(): void
-  /** Stops all deliveries until `thaw`. Written data stays queued. */
-  freeze(): void
-  thaw(): void
-  /** Delays each delivery by `ms` milliseconds, as measured by `clock`. */
-  slow(ms: number): void
-  /** Makes the connection fail with `error` on both sides. Queued data is lost. */
-  fail(error: Error): void
-}
-
 /** Creates two connected carriers within this process. */
 export function memoryCarriers(options: MemoryOptions = {}): MemoryPair {
-  const cable = new Cable(options)
+  const cable = new MemoryCable(options.clock)
   const a = new MemoryCarrier(cable, options)
   const b = new MemoryCarrier(cable, options)
   a.join(b)
@@ -49,29 +32,24 @@ export function memoryCarriers(options: MemoryOptions = {}): MemoryPair {
   return { a, b, cable }
 }
 
-class Cable implements MemoryCable {
-  readonly #schedule: (task: () => void) => void
+/** Simulates network problems in tests. */
+export class MemoryCable {
   readonly #clock: Clock | undefined
   ends: readonly MemoryCarrier[] = []
-  isCut = false
   isFrozen = false
   #delay = 0
 
-  constructor(options: MemoryOptions) {
-    this.#schedule = options.schedule ?? setImmediate
-    this.#clock = options.clock
+  constructor(clock: Clock | undefined) {
+    this.#clock = clock
   }
 
-  /** Runs `task` later, after the current delay. */
+  /** Runs `task` after the current delay. Without one, each chunk takes a turn of the event loop, as on a socket. */
   later(task: () => void): void {
-    if (this.#delay === 0) this.#schedule(task)
+    if (this.#delay === 0) setImmediate(task)
     else this.#clock?.after(this.#delay, task)
   }
 
-  cut(): void {
-    this.isCut = true
-  }
-
+  /** Stops all deliveries until `thaw`. Written data stays queued. */
   freeze(): void {
     this.isFrozen = true
   }
@@ -81,11 +59,13 @@ class Cable implements MemoryCable {
     for (const end of this.ends) end.pump()
   }
 
+  /** Delays each delivery by `ms` milliseconds, as measured by `clock`. */
   slow(ms: number): void {
     if (this.#clock === undefined) throw new TypeError('a slow cable needs a clock')
     this.#delay = ms
   }
 
+  /** Makes the connection fail with `error` on both sides. Queued data is lost. */
   fail(error: Error): void {
     for (const end of this.ends) end.lose(error)
   }
@@ -100,11 +80,11 @@ interface QueuedChunk {
 /** One side of the connection. Its queue holds data that the other side has not received yet. */
 class MemoryCarrier implements Carrier {
   readonly kind = 'memory'
-  readonly prefixBytes: 2 | 4
+  readonly prefixBytes = 2
   readonly remoteAddress = undefined
   readonly remotePort = undefined
   readonly localAddress = undefined
-  readonly #cable: Cable
+  readonly #cable: MemoryCable
   readonly #chunkBytes: number
   readonly #highWater: number
   readonly #reportsHealth: boolean
@@ -119,12 +99,11 @@ class MemoryCarrier implements Carrier {
   #end: { readonly error: Error | undefined } | undefined
   #closedCalled = false
 
-  constructor(cable: Cable, options: MemoryOptions) {
+  constructor(cable: MemoryCable, options: MemoryOptions) {
     this.#cable = cable
     this.#chunkBytes = options.chunkBytes ?? Number.POSITIVE_INFINITY
     this.#highWater = options.highWater ?? 65_536
     this.#reportsHealth = options.reportsHealth ?? false
-    this.prefixBytes = options.prefixBytes ?? 2
   }
 
   join(peer: MemoryCarrier): void {
@@ -137,7 +116,7 @@ class MemoryCarrier implements Carrier {
 
   /** A paused peer is still healthy, because a busy link pauses for a turn of the event loop. */
   get isHealthy(): boolean {
-    return this.#reportsHealth && !this.#cable.isCut && !this.#cable.isFrozen
+    return this.#reportsHealth && !this.#cable.isFrozen
   }
 
   open(handler: CarrierHandler): void {
@@ -147,7 +126,7 @@ class MemoryCarrier implements Carrier {
   }
 
   write(chunk: Uint8Array, written?: () => void): boolean {
-    if (this.#isClosing || this.#end !== undefined || this.#cable.isCut) {
+    if (this.#isClosing || this.#end !== undefined) {
       if (written !== undefined) this.#cable.later(written)
       return true
     }
@@ -186,7 +165,6 @@ class MemoryCarrier implements Carrier {
     this.#isPaused = false
     this.#peer.pump()
 
-    if (this.#cable.isCut) return this.lose(undefined)
     this.#queue.push({ bytes: undefined, written: undefined })
     this.pump()
   }
@@ -196,8 +174,8 @@ class MemoryCarrier implements Carrier {
     this.#isClosing = true
     this.#isPaused = false
     this.lose(undefined)
-    // The peer sees this as a connection reset, unless the cable is cut.
-    if (!this.#cable.isCut) this.#cable.later(() => this.#peer.lose(undefined))
+    // The peer sees this as a connection reset.
+    this.#cable.later(() => this.#peer.lose(undefined))
   }
 
   /** Delivers the queue piece by piece while the peer accepts data. */
@@ -216,7 +194,7 @@ class MemoryCarrier implements Carrier {
       }
 
       this.#queuedBytes -= bytes.length
-      if (!this.#cable.isCut && !this.#peer.#isClosing && bytes.length > 0) this.#peer.#deliver(bytes)
+      if (!this.#peer.#isClosing && bytes.length > 0) this.#peer.#deliver(bytes)
       written?.()
 
       if (this.#needsDrain && this.#queue.length === 0) {

@@ -387,23 +387,6 @@ describe('the simulated cable', () => {
     expect(atB.chunks.map((chunk) => chunk.length)).toEqual([1, 1, 1])
   })
 
-  it('loses all data after cut, and neither side notices', async () => {
-    const tasks: (() => void)[] = []
-    const { a, b, cable } = memoryCarriers({ schedule: (task) => tasks.push(task) })
-    const [atA, atB] = [new Recorder(), new Recorder()]
-    a.open(atA)
-    b.open(atB)
-    a.write(Buffer.from('on its way'))
-    cable.cut()
-    b.write(Buffer.from('lost'))
-    b.destroy()
-    while (tasks.length > 0) tasks.shift()?.()
-    expect(atB.text).toBe('')
-    expect(atA.chunks).toEqual([])
-    expect(atA.closes).toEqual([])
-    expect(atB.closes).toEqual([undefined])
-  })
-
   it('delivers nothing while it is frozen', async () => {
     const { a, b, cable } = memoryCarriers({ highWater: 3 })
     const [atA, atB] = [new Recorder(), new Recorder()]

@@ -42,8 +42,8 @@ describe('capability flags', () => {
     expect(withImplied(DFLAG.SPAWN)).toBe(DFLAG.SPAWN)
   })
 
-  it('have names, and unknown bits have numbers', () => {
-    expect(flagNames(DFLAG.V4_NC | DFLAG.UNLINK_ID | (1n << 40n))).toEqual(['UNLINK_ID', 'V4_NC', 'bit 40'])
+  it('have names', () => {
+    expect(flagNames(DFLAG.V4_NC | DFLAG.UNLINK_ID)).toEqual(['UNLINK_ID', 'V4_NC'])
     expect(flagNames(0n)).toEqual([])
   })
 })

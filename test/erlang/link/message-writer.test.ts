@@ -9,9 +9,8 @@ import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { Writer } from '../../../src/erlang/term/writer.ts'
 import { A, pid } from './joined-links.ts'
 
-const CACHED = { header: true }
-const PLAIN = { header: false }
-const OPTIONS = { stringKeys: false, markBytes: false, nativeRecords: true }
+const CACHED = true
+const PLAIN = false
 
 /** Writes one message and returns its frame. */
 function frame(writer: MessageWriter, ...terms: Term[]): Buffer {
@@ -33,7 +32,7 @@ function frame(writer: MessageWriter, ...terms: Term[]): Buffer {
 
 describe('a message writer', () => {
   it('writes length, header and both terms in the documented format', () => {
-    const writer = new MessageWriter(new Writer(64), CACHED, new OutgoingAtomCache(), OPTIONS)
+    const writer = new MessageWriter(new Writer(64), CACHED, new OutgoingAtomCache())
     const written = frame(writer, 1, atom('ok'))
     const slot = atom('ok').id & 2047
     const header = [131, 68, 1, 8 | (slot >> 8), slot & 255, 2, 111, 107]
@@ -43,13 +42,13 @@ describe('a message writer', () => {
   })
 
   it('writes the byte 112 and a version before each term on links without headers', () => {
-    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined), OPTIONS)
+    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined))
     const body = [112, 131, 104, 2, 97, 6, 97, 1, 131, 119, 2, 111, 107]
     expect([...frame(writer, 1, atom('ok'))]).toEqual([0, 0, 0, body.length, ...body])
   })
 
   it('writes an empty header without a cache', () => {
-    const writer = new MessageWriter(new Writer(64), CACHED, new NoAtomCache(undefined), OPTIONS)
+    const writer = new MessageWriter(new Writer(64), CACHED, new NoAtomCache(undefined))
     expect([...frame(writer, 1, 2)].slice(4, 7)).toEqual([131, 68, 0])
   })
 
@@ -59,7 +58,7 @@ describe('a message writer', () => {
     )
     for (const size of [16, 64, 300, 4096]) {
       const out = new Writer(size)
-      const writer = new MessageWriter(out, CACHED, new OutgoingAtomCache(), OPTIONS)
+      const writer = new MessageWriter(out, CACHED, new OutgoingAtomCache())
       for (const atoms of alternating) {
         const written = frame(writer, atoms, 'the end')
         expect(written.subarray(-12).toString('latin1'), `buffer of ${size}, ${atoms.length} atoms`).toBe(
@@ -71,8 +70,8 @@ describe('a message writer', () => {
   })
 
   it('restores buffer and cache if a term cannot be encoded, after any number of bytes', () => {
-    const sound = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache(), OPTIONS)
-    const tried = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache(), OPTIONS)
+    const sound = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache())
+    const tried = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache())
     for (const padding of [0, 1, 20, 100, 5000]) {
       const bad = [atom('new_in_failed'), 'x'.repeat(padding), Symbol('none') as unknown as Term]
       expect(() => frame(tried, 1, bad)).toThrow(expect.objectContaining({ code: 'ERR_ENCODE', path: '[2]' }))
@@ -83,7 +82,7 @@ describe('a message writer', () => {
   })
 
   it('releases the memory of a huge message that could not be encoded', () => {
-    const writer = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache(), OPTIONS)
+    const writer = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache())
     const bad = ['x'.repeat(8_000_000), Symbol('none') as unknown as Term]
     expect(() => frame(writer, 1, bad)).toThrow('symbol')
     expect(writer.out.bytes.length).toBeLessThan(100_000)
@@ -91,7 +90,7 @@ describe('a message writer', () => {
   })
 
   it('refuses a value with a getter that sends to the same node', () => {
-    const writer = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache(), OPTIONS)
+    const writer = new MessageWriter(new Writer(32), CACHED, new OutgoingAtomCache())
     const sends = {
       get inner(): Term {
         frame(writer, 1, 2)
@@ -110,7 +109,7 @@ describe('a message writer', () => {
   })
 
   it('can use string keys for a single payload', () => {
-    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined), OPTIONS)
+    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined))
     const keys = (stringKeys?: boolean): number | undefined => {
       writer.begin(1, 6)
       writer.payload({ k: 1 }, stringKeys)
@@ -127,7 +126,7 @@ describe('a message writer', () => {
   })
 
   it('marks bytes as soon as this is enabled', () => {
-    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined), OPTIONS)
+    const writer = new MessageWriter(new Writer(64), PLAIN, new NoAtomCache(undefined))
     expect([...frame(writer, pid(A, 1), new Uint8Array([7]))].slice(-6)).toEqual([109, 0, 0, 0, 1, 7])
     writer.isForTsunagi = true
     expect([...frame(writer, pid(A, 1), new Uint8Array([7]))].slice(-7)).toEqual([77, 0, 0, 0, 1, 8, 7])
