@@ -91,10 +91,7 @@ export function epmdDirectory(
 ): EpmdDirectory {
   return {
     port: own.port,
-    async names(host = own.host, port = own.port) {
-      const listed = await listNames({ host, port, signal, clock, timeout })
-      return listed.map(({ name, port }) => ({ name, port }))
-    },
+    names: (host = own.host, port = own.port) => listNames({ host, port, signal, clock, timeout }),
     async lookup(alive, host = own.host, port = own.port) {
       const entry = await lookup(alive, { host, port, signal, clock, timeout })
       if (entry === undefined) return undefined

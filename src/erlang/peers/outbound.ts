@@ -72,21 +72,18 @@ export class Outbound implements Router {
   }
 
   unlink(id: UnlinkId, from: Pid, to: Pid): void {
-    this.#sendIfConnected(to.nodeAtom, (link) => isStale(to, link) || link.send.unlink(id, from, to))
+    this.#sendIfConnected(to.nodeAtom, to, (link) => link.send.unlink(id, from, to))
   }
 
   unlinkAck(id: UnlinkId, from: Pid, to: Pid): void {
-    this.#sendIfConnected(to.nodeAtom, (link) => isStale(to, link) || link.send.unlinkAck(id, from, to))
+    this.#sendIfConnected(to.nodeAtom, to, (link) => link.send.unlinkAck(id, from, to))
   }
 
-  /**
-   * Never sent to a process from an earlier incarnation of the peer, because OTP would close the connection. A reason
-   * that cannot be encoded is replaced with a description, so that process links always fire.
-   */
+  /** A reason that cannot be encoded is replaced with a description, so that process links always fire. */
   exit(from: Pid, to: Pid, reason: Term): void {
-    this.#sendIfConnected(to.nodeAtom, (link) => {
-      if (!isStale(to, link)) sendReason(reason, (value) => void link.send.exit(from, to, value))
-    })
+    this.#sendIfConnected(to.nodeAtom, to, (link) =>
+      sendReason(reason, (value) => void link.send.exit(from, to, value)),
+    )
   }
 
   exit2(from: Pid, to: Pid, reason: Term): void {
@@ -102,14 +99,11 @@ export class Outbound implements Router {
   }
 
   demonitor(from: Pid, node: Atom, target: Pid | Atom, ref: Reference): void {
-    this.#sendIfConnected(node, (link) => isStale(target, link) || link.send.demonitor(from, target, ref))
+    this.#sendIfConnected(node, target, (link) => link.send.demonitor(from, target, ref))
   }
 
   monitorExit(from: Pid | Atom, to: Pid, ref: Reference, reason: Term, process?: Pid): void {
-    this.#sendIfConnected(
-      to.nodeAtom,
-      (link) => isStale(to, link) || link.send.monitorExit(from, to, ref, reason, process),
-    )
+    this.#sendIfConnected(to.nodeAtom, to, (link) => link.send.monitorExit(from, to, ref, reason, process))
   }
 
   /** Sends a signal whose effect the caller relies on. Dials if necessary, and bypasses the queue limit. */
@@ -119,11 +113,14 @@ export class Outbound implements Router {
     else if (node !== this.nodeAtom) this.#peers.hold(node, signal, true)
   }
 
-  /** Sends a signal about state that dies with the link. Without a link, it is queued only if a dial is pending. */
-  #sendIfConnected(node: Atom, signal: QueuedSignal): void {
+  /**
+   * Sends a signal about state that dies with the link. Without a link, it is queued only if a dial is pending. It is
+   * never sent to a process from an earlier incarnation of the peer, because OTP would close the connection.
+   */
+  #sendIfConnected(node: Atom, target: Pid | Atom, signal: QueuedSignal): void {
     const link = this.#peers.linkTo(node)
-    if (link !== undefined) signal(link)
-    else this.#peers.holdIfDialing(node, signal)
+    if (link === undefined) this.#peers.holdIfDialing(node, (opened) => isStale(target, opened) || signal(opened))
+    else if (!isStale(target, link)) signal(link)
   }
 
   /**

@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
-import { systemClock } from '../../../src/base/clock.ts'
 import { encodePortReply } from '../../../src/erlang/epmd/wire.ts'
 import { ourFlags } from '../../../src/erlang/link/flags.ts'
 import { type DialOptions, dial } from '../../../src/erlang/peers/dial.ts'
+import { resolveNodeOptions } from '../../../src/erlang/peers/node-options.ts'
 import { entry } from '../epmd/wire-peer.ts'
 
 describe('a dial', () => {
@@ -22,14 +22,9 @@ describe('a dial', () => {
     }).listen(0, '127.0.0.1')
     await once(epmd, 'listening')
     const options: DialOptions = {
-      own: { name: 'self@127.0.0.1', creation: 1 },
-      flags: ourFlags(),
-      cookieFor: () => 'secret',
-      clock: systemClock,
-      setupTimeout: 7000,
-      handshakeBytes: 1000,
+      node: resolveNodeOptions({ name: 'self@127.0.0.1', epmd: { port: (epmd.address() as AddressInfo).port } }),
+      handshake: { own: { name: 'self@127.0.0.1', creation: 1 }, flags: ourFlags(), cookieFor: () => 'secret' },
       tls: undefined,
-      epmdPort: (epmd.address() as AddressInfo).port,
     }
     const dialling = dial(options, 'peer@127.0.0.1', undefined, abort.signal, (by) => {
       log.push(by)
