@@ -15,8 +15,8 @@ import {
   type EpmdRequest,
   encodeRequest,
   type ListedName,
+  MARK,
   type NodeEntry,
-  serverMark,
 } from './wire.ts'
 
 /**
@@ -138,14 +138,14 @@ export class AliveConnection {
     this.closed = new Promise((resolve) => socket.once('close', () => resolve()))
     socket.removeAllListeners('data')
     socket.on('data', (chunk) => {
-      if (this.#afterReply.length < serverMark.length) this.#afterReply = Buffer.concat([this.#afterReply, chunk])
+      if (this.#afterReply.length < MARK.length) this.#afterReply = Buffer.concat([this.#afterReply, chunk])
     })
     socket.unref()
   }
 
   /** Whether the EPMD is served by Tsunagi. Erlang's EPMD sends nothing after its reply. */
   get ours(): boolean {
-    return Buffer.from(serverMark).equals(this.#afterReply.subarray(0, serverMark.length))
+    return MARK.equals(this.#afterReply.subarray(0, MARK.length))
   }
 
   /**
@@ -192,9 +192,11 @@ async function exchange<T>(
 
   const exchanged: Promise<Exchange<T>> = withTimeout({ timeout, clock, signal }, timeoutError, async (limit) => {
     const target = { host, port, timeout, clock, signal: limit }
-    const addresses = await resolveAddresses(target)
+    const found = await resolveHost(host, limit).catch((cause: unknown) => {
+      throw limit.aborted ? limit.reason : lookupError(cause, target)
+    })
     isResolved = true
-    const socket = await connectEpmd(addresses, target)
+    const socket = await connectEpmd([...new Set(found.map((it) => it.address))], target)
     options.onConnect?.()
     return new Promise((resolve, reject) => {
       const chunks: Uint8Array[] = []
@@ -278,19 +280,10 @@ async function connectEpmd(addresses: readonly string[], options: ConnectOptions
   throw new EpmdError(timedOut ? 'ERR_EPMD_TIMEOUT' : 'ERR_EPMD_UNREACHABLE', message, options, { cause })
 }
 
-async function resolveAddresses({ host, port, signal }: ConnectOptions): Promise<string[]> {
-  if (isIP(host) !== 0) return [host]
-  try {
-    const found = await resolveHost(host, signal)
-    return [...new Set(found.map((it) => it.address))]
-  } catch (cause) {
-    signal.throwIfAborted()
-    const reason = (cause as NodeJS.ErrnoException).code ?? String(cause)
-    const message = isUnknownHost(cause)
-      ? `the host ${host} is not known (${reason})`
-      : `no node answers on ${host} (${reason})`
-    throw new EpmdError('ERR_EPMD_UNREACHABLE', message, { host, port }, { cause })
-  }
+function lookupError(cause: unknown, epmd: { readonly host: string; readonly port: number }): EpmdError {
+  const reason = (cause as NodeJS.ErrnoException).code ?? String(cause)
+  const problem = isUnknownHost(cause) ? `the host ${epmd.host} is not known` : `no node answers on ${epmd.host}`
+  return new EpmdError('ERR_EPMD_UNREACHABLE', `${problem} (${reason})`, epmd, { cause })
 }
 
 /** Whether an error means that a host name has no address, or that no name server replied. */

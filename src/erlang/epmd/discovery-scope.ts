@@ -74,7 +74,7 @@ const nameProbe = sized.write(
  *     ←  len u16  "N"  flags u64  challenge u32  creation u32  nlen u16  name     challenge
  *
  * @returns undefined if the node closes the connection or sends anything else, as a node with TLS does
- * @throws an error if the node does not reply within 5 s; or the signal's reason
+ * @throws an error if the connection fails, or the node does not reply within 5 s; or the signal's reason
  */
 export async function probeNodeName(
   address: string,
@@ -83,20 +83,17 @@ export async function probeNodeName(
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const timeoutError = () => new Error(`${address}:${port} did not send its name`)
-  return withTimeout({ timeout: 5000, clock, signal }, timeoutError, (limit) => {
+  return withTimeout({ timeout: 5000, clock, signal }, timeoutError, async (limit) => {
     const socket = connect({ host: address, port, noDelay: true, signal: limit })
-    const name = new Promise<string | undefined>((resolve) => {
-      let received: Buffer = Buffer.alloc(0)
-      socket.on('error', () => resolve(undefined))
-      socket.on('close', () => resolve(undefined))
-      socket.on('data', (chunk) => {
-        received = Buffer.concat([received, chunk])
-        const name = readName(received)
-        if (name !== 'more') resolve(name)
-      })
-      socket.write(nameProbe)
-    })
-    return name.finally(() => socket.destroy())
+    socket.write(nameProbe)
+    let received: Buffer = Buffer.alloc(0)
+    // Leaving the loop closes the socket.
+    for await (const chunk of socket) {
+      received = Buffer.concat([received, chunk])
+      const name = readName(received)
+      if (name !== 'more') return name
+    }
+    return undefined
   })
 }
 

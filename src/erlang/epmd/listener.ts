@@ -1,4 +1,5 @@
-import { createServer, isIPv6, type Server, type Socket } from 'node:net'
+import { once } from 'node:events'
+import { type AddressInfo, createServer, isIPv6, type Server, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
@@ -157,22 +158,16 @@ export class EpmdListener {
     }
   }
 
-  #listen(address: string): Promise<void> {
+  async #listen(address: string): Promise<void> {
     const { logger, onConnection } = this.#options
     const server = createServer({ noDelay: true }, onConnection)
-    return new Promise((resolve, reject) => {
-      server.once('error', reject)
-      // `ipv6Only` allows `::` alongside `0.0.0.0`, as in epmd.c. `exclusive` keeps workers of `node:cluster` from
-      // sharing the port.
-      server.listen({ host: address, port: this.#port, ipv6Only: isIPv6(address), exclusive: true }, () => {
-        server.off('error', reject)
-        server.on('error', (error) => logger.warn({ err: error, address }, `EPMD: ${error.message}`))
-        const bound = server.address()
-        if (bound !== null && typeof bound === 'object') this.#port = bound.port
-        this.#servers.set(address, server)
-        resolve()
-      })
-    })
+    // `ipv6Only` allows `::` alongside `0.0.0.0`, as in epmd.c. `exclusive` keeps workers of `node:cluster` from
+    // sharing the port.
+    server.listen({ host: address, port: this.#port, ipv6Only: isIPv6(address), exclusive: true })
+    await once(server, 'listening')
+    server.on('error', (error) => logger.warn({ err: error, address }, `EPMD: ${error.message}`))
+    this.#port = (server.address() as AddressInfo).port
+    this.#servers.set(address, server)
   }
 
   #logFailure(address: string, error: NodeJS.ErrnoException): void {

@@ -21,9 +21,9 @@ import {
   encodeNamesReply,
   encodePortReply,
   killReply,
+  MARK,
   type NodeEntry,
   RequestParser,
-  serverMark,
   stopReply,
 } from './wire.ts'
 
@@ -215,28 +215,22 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
 
     switch (request.type) {
       case 'alive2':
-        this.#register(connection, request.entry)
-        break
+        return this.#register(connection, request.entry)
       case 'port-please2':
-        void this.#listed().then((nodes) =>
+        return void this.#listed().then((nodes) =>
           socket.end(encodePortReply(nodes.find(({ name }) => name === request.name))),
         )
-        break
       case 'names':
-        void this.#listed().then((names) => socket.end(encodeNamesReply({ epmdPort: this.port, names })))
-        break
+        return void this.#listed().then((names) => socket.end(encodeNamesReply({ epmdPort: this.port, names })))
       case 'dump': {
         const active = [...this.#nodes.values()]
         const unused = [...this.#unused.values()]
-        socket.end(encodeDumpReply({ epmdPort: this.port, active, unused }))
-        break
+        return void socket.end(encodeDumpReply({ epmdPort: this.port, active, unused }))
       }
       case 'kill':
-        this.#kill(socket)
-        break
+        return this.#kill(socket)
       case 'stop':
-        this.#stop(connection, request.name)
-        break
+        return this.#stop(connection, request.name)
     }
   }
 
@@ -278,7 +272,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     const reply = encodeAliveReply({ result: 0, creation }, highVersion)
     const opened = this.#detectScope(node)
     if (decodeMark(entry.extra) === undefined) return void socket.write(reply)
-    const send = (): void => void socket.write(Buffer.concat([reply, serverMark]))
+    const send = (): void => void socket.write(Buffer.concat([reply, MARK]))
     withTimeout({ clock: this.#clock, timeout: OPEN_ADDRESSES_TIMEOUT_MS }, name, opened).then(send, send)
   }
 

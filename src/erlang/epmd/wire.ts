@@ -1,4 +1,5 @@
-import { asBuffer, fields, type Layout, mapped, rest, sized, text, u8, u16, u32 } from '../../base/layout.ts'
+import { isUtf8 } from 'node:buffer'
+import { asBuffer, fields, type Layout, rest, sized, text, u8, u16, u32 } from '../../base/layout.ts'
 
 /**
  * Socket-free encoders and decoders for the EPMD (Erlang Port Mapper Daemon) protocol. All integers are big-endian.
@@ -51,8 +52,6 @@ export type Decoded<T> =
 const more = { status: 'more' } as const
 const bad = (reason: string) => ({ status: 'bad', reason }) as const
 const done = <T>(value: T, size: number) => ({ status: 'done', value, size }) as const
-
-const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 
 // --- Requests -----------------------------------------------------------------------------------------------------
 
@@ -188,7 +187,7 @@ export function encodeNamesReply(reply: NamesReply): Uint8Array {
  * Decodes a complete NAMES reply. Call it only after the connection has closed, because the reply has no terminator.
  */
 export function decodeNamesReply(bytes: Uint8Array): Decoded<NamesReply> {
-  const text = decodeText(bytes)
+  const text = bytes.length < 4 ? undefined : decodeUtf8(bytes.subarray(4))
   if (text === undefined) return bad('a NAMES reply that is truncated or not UTF-8')
 
   const names: ListedName[] = []
@@ -237,10 +236,7 @@ export const stopReply = { stopped: Buffer.from('STOPPED'), noSuchName: Buffer.f
  * the node's name, which ALIVE2_REQ omits. The second marker tells the node that its EPMD is Tsunagi's. Other nodes
  * don't receive it, because OTP's client would treat bytes after the reply as garbage.
  */
-const mark = Buffer.from('tsunagi\x01')
-
-/** Sent after the reply to a marked node. */
-export const serverMark: Uint8Array = mark
+export const MARK: Buffer = Buffer.from('tsunagi\x01')
 
 /** The content of a Tsunagi node's `extra`. */
 export interface NodeMark {
@@ -250,23 +246,16 @@ export interface NodeMark {
   readonly data: Uint8Array
 }
 
-const nodeMark = fields<NodeMark>({
-  host: text,
-  data: mapped(
-    rest,
-    (data: Uint8Array) => data,
-    (data) => new Uint8Array(data),
-  ),
-})
+const nodeMark = fields<NodeMark>({ host: text, data: rest })
 
 export function encodeMark(node: NodeMark): Uint8Array {
-  return Buffer.concat([mark, nodeMark.write(node)])
+  return Buffer.concat([MARK, nodeMark.write(node)])
 }
 
 /** Decodes a node's `extra`; returns undefined if it isn't a Tsunagi node. */
 export function decodeMark(extra: Uint8Array): NodeMark | undefined {
   const bytes = asBuffer(extra)
-  return bytes.subarray(0, mark.length).equals(mark) ? nodeMark.read(bytes, mark.length)?.[0] : undefined
+  return bytes.subarray(0, MARK.length).equals(MARK) ? nodeMark.read(bytes, MARK.length)?.[0] : undefined
 }
 
 // --- Shared layouts -----------------------------------------------------------------------------------------------
@@ -303,24 +292,14 @@ function decodeEntry(bytes: Uint8Array, at: number): Decoded<NodeEntry> {
 
 /** Decodes a name that epmd_srv.c would accept: valid UTF-8 of at most 255 characters. Returns undefined otherwise. */
 function decodeName(bytes: Uint8Array): string | undefined {
-  if (bytes.length > 255 * 4) return undefined
-  try {
-    const name = utf8.decode(bytes)
-    return [...name].length <= 255 ? name : undefined
-  } catch {
-    return undefined
-  }
+  const name = decodeUtf8(bytes)
+  return name !== undefined && [...name].length <= 255 ? name : undefined
 }
 
 function encodeText(epmdPort: number, text: string): Uint8Array {
   return Buffer.concat([u32.write(epmdPort), Buffer.from(text)])
 }
 
-function decodeText(bytes: Uint8Array): string | undefined {
-  if (bytes.length < 4) return undefined
-  try {
-    return utf8.decode(bytes.subarray(4))
-  } catch {
-    return undefined
-  }
+function decodeUtf8(bytes: Uint8Array): string | undefined {
+  return isUtf8(bytes) ? asBuffer(bytes).toString('utf8') : undefined
 }

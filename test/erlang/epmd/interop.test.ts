@@ -72,7 +72,7 @@ describeTools("Erlang's epmd", ['epmd'], () => {
     expect(node.serving).toBeUndefined()
     const found = await lookup('a', { port: epmd.port })
     expect(found).toMatchObject({ port: 40_000, nodeType: 72, protocol: 0, highVersion: 6, lowVersion: 5 })
-    expect(decodeMark(found?.extra ?? new Uint8Array())).toEqual({ host: '127.0.0.1', data: Uint8Array.of(7) })
+    expect(decodeMark(found?.extra ?? new Uint8Array())).toEqual({ host: '127.0.0.1', data: Buffer.of(7) })
     await node.close()
     expect(await listNames({ port: epmd.port })).toEqual([])
   })

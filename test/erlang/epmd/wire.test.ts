@@ -216,7 +216,7 @@ describe('replies', () => {
 
 describe('the Tsunagi node marker', () => {
   test('contains host and data in the extra field', () => {
-    const mark = { host: 'höst.example', data: Uint8Array.of(1, 2, 3) }
+    const mark = { host: 'höst.example', data: Buffer.of(1, 2, 3) }
     expect(decodeMark(encodeMark(mark))).toEqual(mark)
   })
 
