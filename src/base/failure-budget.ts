@@ -1,4 +1,5 @@
 import type { Clock } from './clock.ts'
+import { setLatest } from './maps.ts'
 import { plainAddress } from './node-name.ts'
 import { ScanResistantMap } from './scan-resistant-map.ts'
 
@@ -30,7 +31,7 @@ export class FailureBudget {
   readonly #maxAddresses: number
   readonly #buckets: ScanResistantMap<string, Bucket>
   /** Addresses that have succeeded, ordered by their last success. */
-  readonly #succeeded = new Set<string>()
+  readonly #succeeded = new Map<string, true>()
 
   constructor({ clock, maxFailures: most, refillMs: per, addresses = 10_000 }: FailureBudgetOptions) {
     this.#clock = clock
@@ -61,11 +62,7 @@ export class FailureBudget {
   /** Records that an address has succeeded. */
   recordSuccess(address: string): void {
     const plain = normalizeAddress(address)
-    if (plain === addressBlock(plain)) return
-    this.#succeeded.delete(plain)
-    this.#succeeded.add(plain)
-    if (this.#succeeded.size > this.#maxAddresses)
-      this.#succeeded.delete(this.#succeeded.values().next().value as string)
+    if (plain !== addressBlock(plain)) setLatest(this.#succeeded, plain, true, this.#maxAddresses)
   }
 
   #charge(key: string): number {

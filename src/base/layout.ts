@@ -25,21 +25,17 @@ function fixed<T>(
   }
 }
 
-export const u8: Layout<number> = fixed(
-  1,
-  (to, value) => to.writeUInt8(value),
-  (from, at) => from.readUInt8(at),
-)
-export const u16: Layout<number> = fixed(
-  2,
-  (to, value) => to.writeUInt16BE(value),
-  (from, at) => from.readUInt16BE(at),
-)
-export const u32: Layout<number> = fixed(
-  4,
-  (to, value) => to.writeUInt32BE(value),
-  (from, at) => from.readUInt32BE(at),
-)
+function unsigned(size: number): Layout<number> {
+  return fixed(
+    size,
+    (to, value) => to.writeUIntBE(value, 0, size),
+    (from, at) => from.readUIntBE(at, size),
+  )
+}
+
+export const u8: Layout<number> = unsigned(1)
+export const u16: Layout<number> = unsigned(2)
+export const u32: Layout<number> = unsigned(4)
 export const u64: Layout<bigint> = fixed(
   8,
   (to, value) => to.writeBigUInt64BE(value),
@@ -65,10 +61,8 @@ export const rest: Layout<Uint8Array> = {
 export const sized: Layout<Uint8Array> = {
   write: (value) => Buffer.concat([u16.write(value.length), value]),
   read(from, at) {
-    const start = at + 2
-    if (start > from.length) return undefined
-    const end = start + from.readUInt16BE(at)
-    return end > from.length ? undefined : [from.subarray(start, end), end]
+    const length = u16.read(from, at)
+    return length && bytes(length[0]).read(from, length[1])
   },
 }
 

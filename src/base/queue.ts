@@ -88,7 +88,7 @@ export class AsyncQueue<T> implements BufferedIterator<T> {
     this.pushShared({ bytes: this.#waiting.length > 0 ? 0 : estimateBytes(item), open: () => item })
   }
 
-  /** */
+  /** Like `push`, for an item that other queues may hold too. */
   pushShared(item: SharedItem<T>): void {
     if (this.#closed) return
     const waiting = this.#waiting.shift()

@@ -171,13 +171,9 @@ export function isRetryQueued(host: string): boolean {
   return queuedRetries.has(host)
 }
 
+/** Defined if a host's last lookup failed slowly, so that its next one may have to wait for other retries. */
 export function lastSlowFailure(host: string): SlowFailure | undefined {
   return slowHosts.get(host)
-}
-
-/** Whether a host's last lookup failed slowly, so that its next one may have to wait for other retries. */
-export function hasFailedSlowly(host: string): boolean {
-  return slowHosts.has(host)
 }
 
 async function timedLookup(host: string, hints: number): Promise<LookupAddress[]> {

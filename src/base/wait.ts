@@ -1,4 +1,4 @@
-import type { Clock, Timer } from './clock.ts'
+import type { Clock } from './clock.ts'
 import { OptionError, TsunagiError } from './errors.ts'
 
 /** Options accepted by every function that waits. */
@@ -144,21 +144,19 @@ export async function until(
   subscribe: (changed: () => void) => () => void,
   signal: AbortSignal,
 ): Promise<void> {
-  let stop = (): void => {}
-  const isTrue = new Promise<void>((resolve, reject) => {
-    const check = (): void => {
-      try {
-        if (test()) resolve()
-      } catch (error) {
-        reject(error)
-      }
+  const isTrue = deferred()
+  const check = (): void => {
+    try {
+      if (test()) isTrue.resolve()
+    } catch (error) {
+      isTrue.reject(error)
     }
-    stop = subscribe(check)
-    check()
-  })
+  }
+  const stop = subscribe(check)
+  check()
 
   try {
-    await abortable(isTrue, signal)
+    await abortable(isTrue.promise, signal)
   } finally {
     stop()
   }
@@ -174,15 +172,13 @@ export async function pause(
   signal: AbortSignal,
   options?: { keepAlive?: boolean },
 ): Promise<void> {
-  let timer: Timer | undefined
-  const elapsed = (): Promise<void> =>
-    new Promise((resolve) => {
-      timer = clock.after(ms, resolve, options)
-    })
+  signal.throwIfAborted()
+  const elapsed = deferred()
+  const timer = clock.after(ms, elapsed.resolve, options)
   try {
-    await abortable(elapsed, signal)
+    await abortable(elapsed.promise, signal)
   } finally {
-    timer?.cancel()
+    timer.cancel()
   }
 }
 

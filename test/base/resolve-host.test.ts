@@ -7,7 +7,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { probePort } from '../../src/base/port-probe.ts'
-import { expediteLookup, hasFailedSlowly, isRetryQueued, resolveHost } from '../../src/base/resolve-host.ts'
+import { expediteLookup, isRetryQueued, lastSlowFailure, resolveHost } from '../../src/base/resolve-host.ts'
 import { ListedPeers } from '../../src/cluster/listed-peers.ts'
 import type { StrategyContext } from '../../src/cluster/strategy.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
@@ -149,7 +149,7 @@ it('a lost query does not delay later callers, or count against a host that has 
   running.pop()?.answer()
   expect(await found).toHaveLength(2)
   await failRunning(4000)
-  expect(hasFailedSlowly('lossy')).toBe(false)
+  expect(lastSlowFailure('lossy')).toBeUndefined()
 })
 
 it('a host that has failed slowly gets no second lookup in the background', async () => {

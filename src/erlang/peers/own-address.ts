@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import { isLoopbackHost } from '../../base/node-name.ts'
-import { hasFailedSlowly, resolveHost } from '../../base/resolve-host.ts'
+import { lastSlowFailure, resolveHost } from '../../base/resolve-host.ts'
 
 /** Reserved for documentation, so only a default route leads to them. */
 const UNASSIGNED_ADDRESSES = ['198.51.100.1', '2001:db8::1']
@@ -22,10 +22,9 @@ export async function ownAddress(peers: readonly string[]): Promise<string> {
   const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
 
   // Retries take turns, so waiting for all of them would take longer than the first lookups did.
-  const mustSkipRetries = peers.filter(hasFailedSlowly).length > 1 && !peers.every(hasFailedSlowly)
-  const resolved = await Promise.all(
-    peers.map((peer) => resolveAddresses(mustSkipRetries && hasFailedSlowly(peer) ? [] : [peer])),
-  )
+  const slow = peers.filter((peer) => lastSlowFailure(peer) !== undefined)
+  const skipped = slow.length > 1 && slow.length < peers.length ? slow : []
+  const resolved = await Promise.all(peers.map((peer) => resolveAddresses(skipped.includes(peer) ? [] : [peer])))
   const isLocal = resolved.every(({ addresses }) => addresses.length > 0 && addresses.every(isLoopbackHost))
   const theirs = resolved.flatMap(({ addresses }) => addresses).filter((address) => isLocal || !isLoopbackHost(address))
   const shared = own.find(({ address }) => theirs.includes(address))
