@@ -12,8 +12,6 @@ import { ConnectError } from '../link/errors.ts'
 import type { Atom } from '../term/index.ts'
 import type { DialGate, DialProgress, DialRequest, DialResult, OnReached } from './dial.ts'
 
-/** The abort reason for a dial that yielded to the peer's incoming dial. */
-const YIELDED = Symbol('yield')
 /** Abort reason of a dial that is no longer needed. */
 const CANCELED = Symbol('given up')
 
@@ -131,7 +129,7 @@ export class PeerDial implements DialRequest {
   /** Aborts our dial in favor of the peer's. Callers waiting for our dial get the resulting link instead. */
   yield(): void {
     if (this.#attempt === undefined || this.#refusesToYield) return
-    this.stop(YIELDED)
+    this.stop()
     this.#awaitPeer()
   }
 
@@ -141,12 +139,12 @@ export class PeerDial implements DialRequest {
   }
 
   /** Ends a queued or running attempt without reporting it. A wait for the peer's dial continues. */
-  stop(reason: symbol = CANCELED): void {
+  stop(): void {
     if (this.#queued !== undefined) this.#options.gate.leave(this)
     this.#queued = undefined
     const attempt = this.#attempt
     this.#attempt = undefined
-    attempt?.abort(reason)
+    attempt?.abort(CANCELED)
   }
 
   /** Ends a pending dial, and reports that it has failed. */
