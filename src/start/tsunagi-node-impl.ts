@@ -6,7 +6,7 @@ import type { ActorClasses, HostActorsOptions } from '../actors/host/host-option
 import type { ActorsReport } from '../actors/host/report.ts'
 import { NodeActors } from '../actors/node-actors.ts'
 import { withoutContext } from '../base/async-context.ts'
-import { OptionError, TsunagiError } from '../base/errors.ts'
+import { hasCode, OptionError, TsunagiError } from '../base/errors.ts'
 import { rejectArgument, rejectUnknownOptions } from '../base/options.ts'
 import { programName } from '../base/os-process.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
@@ -125,8 +125,8 @@ export class TsunagiNodeImpl extends LocalNodeImpl implements TsunagiNode {
   protected constructor(
     resources: NodeResources,
     observable: Observable | undefined,
-    storeDefaults: StoreDefaults = {},
-    fallback: StoreFallback = 'memory',
+    storeDefaults: StoreDefaults,
+    fallback: StoreFallback,
   ) {
     super(resources)
     this.#topologies = new Topologies(internalsOf(this))
@@ -298,8 +298,7 @@ async function startNamed<N>(
     try {
       return await start({ ...options, name: await defaultNodeName(given, cluster, attempt) }, about)
     } catch (error) {
-      const isTaken = error instanceof TsunagiError && error.code === 'ERR_NAME_TAKEN'
-      if (!isTaken || given.name !== undefined || attempt === 100) throw error
+      if (!hasCode(error, 'ERR_NAME_TAKEN') || given.name !== undefined || attempt === 100) throw error
     }
   }
 }

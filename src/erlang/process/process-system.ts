@@ -1,8 +1,5 @@
-import { systemClock } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { defaultLimits } from '../../base/limits.ts'
-import { stderrLogger } from '../../base/logger.ts'
 import { fn } from '../../base/options.ts'
 import { soon } from '../../base/turn.ts'
 import { type Atom, atom, isAtom } from '../term/atom.ts'
@@ -51,9 +48,8 @@ export class ProcessSystem {
   readonly #outside: ExternalCaller
   #closed: Promise<void> | undefined
 
-  constructor(router: Router, options: Partial<TableOptions> = {}) {
-    const { clock = systemClock, logger = stderrLogger, limits = defaultLimits, terms = {} } = options
-    this.#table = new ProcessTable(router, { clock, logger, limits, terms })
+  constructor(router: Router, options: TableOptions) {
+    this.#table = new ProcessTable(router, options)
     this.#outside = new ExternalCaller(this.#table, {})
   }
 
@@ -236,19 +232,14 @@ export class ProcessSystem {
   }
 
   /** See {@link multiCall}. */
-  multiCall(
-    nodes: readonly string[],
-    name: string,
-    request: Sendable,
-    options?: CallOptions,
-  ): Promise<MultiCallResult> {
+  multiCall(nodes: readonly string[], name: string, request: Term, options?: CallOptions): Promise<MultiCallResult> {
     if (this.#closed !== undefined) return Promise.reject(closedError())
-    return multiCall(this.#outside, nodes, name, request as Term, options)
+    return multiCall(this.#outside, nodes, name, request, options)
   }
 
   /** See {@link abcast}. */
-  abcast(nodes: readonly string[], name: string, message: Sendable): boolean {
-    return abcast(this.#outside, nodes, name, message as Term)
+  abcast(nodes: readonly string[], name: string, message: Term): boolean {
+    return abcast(this.#outside, nodes, name, message)
   }
 
   /** Sends an exit signal to a process on any node. Does nothing if there is no such process. */

@@ -70,8 +70,7 @@ export class FakeNetwork {
       },
       () => this.calls,
     )
-    const options =
-      limits === undefined ? { clock, logger: log } : { clock, logger: log, limits: { ...defaultLimits, ...limits } }
+    const options = { clock, logger: log, limits: { ...defaultLimits, ...limits } }
     const node = { name, system: new ProcessSystem(router, options), clock, log, sent }
     this.#nodes.set(name, node)
     return node

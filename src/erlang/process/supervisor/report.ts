@@ -1,4 +1,5 @@
 import { errorMessageWithName } from '../../../base/errors.ts'
+import { withoutUndefined } from '../../../base/options.ts'
 import type { Pid } from '../../term/identifiers.ts'
 import { print, type Term } from '../../term/term.ts'
 import { ExitError } from '../exit-reason.ts'
@@ -25,15 +26,12 @@ export class SupervisorLog {
   /** Logs that a child exited and is being restarted. This is restart `count` of at most `max` within `seconds`. */
   restarts(child: Child, reason: Term, count: number, max: number, seconds: number): void {
     const action = `restarting it (${count} of ${max} restarts allowed in ${seconds} s)`
-    this.#log('error', child, `exited: ${reasonText(reason)}; ${action}`, {
-      reason: formatFullReason(reason),
-      restarts: count,
-    })
+    this.#log('error', child, `exited: ${reasonText(reason)}; ${action}`, { ...reasonField(reason), restarts: count })
   }
 
   /** Logs that a child exited abnormally and will not be restarted. */
   ended(child: Child, reason: Term): void {
-    this.#log('error', child, `exited: ${reasonText(reason)}`, { reason: formatFullReason(reason) })
+    this.#log('error', child, `exited: ${reasonText(reason)}`, reasonField(reason))
   }
 
   startFailed(child: Child, error: unknown): void {
@@ -42,13 +40,7 @@ export class SupervisorLog {
 
   /** Logs that a child exited with an unexpected reason while the supervisor was stopping it. */
   shutdownFailed(child: Child, pid: Pid, reason: Term): void {
-    this.#log(
-      'error',
-      child,
-      `did not shut down cleanly: ${reasonText(reason)}`,
-      { reason: formatFullReason(reason) },
-      pid,
-    )
+    this.#log('error', child, `did not shut down cleanly: ${reasonText(reason)}`, reasonField(reason), pid)
   }
 
   cutRequests(child: Child, pid: Pid, connections: number): void {
@@ -70,22 +62,19 @@ export class SupervisorLog {
     const id = child.spec.id === undefined ? undefined : childKey(child.spec.id)
     const pid = childPid === undefined ? undefined : String(childPid)
     const subject = id === undefined ? `${pid}` : pid === undefined ? id : `${id} (${pid})`
-    const context = { supervisor, ...(id === undefined ? {} : { child: id }), ...(pid === undefined ? {} : { pid }) }
+    const context = withoutUndefined({ supervisor, child: id, pid })
     logger[level]({ ...context, ...data }, `supervisor ${supervisor}: child ${subject} ${message}`)
   }
 }
 
-/** Formats the reason, including its stack trace. */
-function formatFullReason(reason: Term): string {
-  return print(maskRedacted(reason), { length: 4000 })
+/** The whole reason, including its stack trace, as a field of a log entry. */
+function reasonField(reason: Term): { reason: string } {
+  return { reason: print(maskRedacted(reason), { length: 4000 }) }
 }
 
 function errorText(error: unknown): string {
   const cause = error instanceof ExitError ? (error.cause ?? error) : error
   if (cause instanceof ExitError) return reasonText(cause.reason)
-  return truncate(errorMessageWithName(cause))
-}
-
-function truncate(text: string): string {
+  const text = errorMessageWithName(cause)
   return text.length > MAX_ERROR_LENGTH ? `${text.slice(0, MAX_ERROR_LENGTH - 1)}…` : text
 }

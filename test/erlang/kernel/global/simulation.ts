@@ -1,3 +1,4 @@
+import { defaultLimits } from '../../../../src/base/limits.ts'
 import { silentLogger } from '../../../../src/base/logger.ts'
 import { type Global, GlobalImpl } from '../../../../src/erlang/kernel/global/global.ts'
 import { NameServer } from '../../../../src/erlang/kernel/global/name-server.ts'
@@ -40,7 +41,8 @@ export class SimulatedNode {
       )
       return true
     }
-    this.system = new ProcessSystem(new FakeRouter(this.name, pass, () => {}), { clock, logger: silentLogger })
+    const router = new FakeRouter(this.name, pass, () => {})
+    this.system = new ProcessSystem(router, { clock, logger: silentLogger, limits: defaultLimits })
     const options = { ...resolveNodeOptions({ sname: text, visible: true, logger: silentLogger }), clock }
     const connect = (to: Atom): Promise<void> => new Promise((up, failed) => this.#reach(to, up, failed))
     const peers = {
