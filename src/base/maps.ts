@@ -18,3 +18,13 @@ export function setLatest<K, V>(map: Map<K, V>, key: K, value: V, maxSize: numbe
   map.set(key, value)
   if (map.size > maxSize) map.delete(map.keys().next().value as K)
 }
+
+/** The items with one key. There is at least one. */
+export type Group<V> = [V, ...V[]]
+
+/** Equivalent to `Map.groupBy`, which older Node.js versions lack. */
+export function groupBy<K, V>(items: Iterable<V>, keyOf: (item: V) => K): Map<K, Group<V>> {
+  const groups = new Map<K, V[]>()
+  for (const item of items) getOrAdd(groups, keyOf(item), () => []).push(item)
+  return groups as Map<K, Group<V>>
+}

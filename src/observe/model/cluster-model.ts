@@ -1,3 +1,4 @@
+import { groupBy } from '../../base/maps.ts'
 import { compareNames, isCliNode } from '../../base/node-name.ts'
 import { SAME_DEPARTURE_WINDOW_MS } from '../report/absences.ts'
 import type { DepartureReport } from '../schema/report.ts'
@@ -136,13 +137,9 @@ export class ClusterModel {
 
 /** Returns each node's latest departure. It is graceful if any observer saw a graceful shutdown or a replacement. */
 function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, DepartureReport> {
-  const all = new Map<string, DepartureReport[]>()
-  for (const { reports } of nodes) {
-    for (const departure of reports.departures) all.set(departure.node, [...(all.get(departure.node) ?? []), departure])
-  }
-
+  const all = [...nodes].flatMap(({ reports }) => reports.departures)
   const latest = new Map<string, DepartureReport>()
-  for (const [node, seen] of all) {
+  for (const [node, seen] of groupBy(all, ({ node }) => node)) {
     const last = seen.reduce((a, b) => (b.at > a.at ? b : a))
     const same = seen.filter(({ at }) => last.at - at < SAME_DEPARTURE_WINDOW_MS)
     const at = Math.min(...same.map(({ at }) => at))

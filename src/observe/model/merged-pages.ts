@@ -1,5 +1,7 @@
 // Combines what several nodes have answered to one query.
+
 import { errorMessage } from '../../base/errors.ts'
+import { groupBy } from '../../base/maps.ts'
 import { toPage } from '../report/page-order.ts'
 import type { Page, SearchHit } from '../schema/observatory.ts'
 import type { TopicView } from '../schema/view.ts'
@@ -49,17 +51,10 @@ export function mergeTopicPages(
 export function mergeTopics(
   parts: readonly (readonly [node: string, topics: readonly Omit<TopicView, 'nodes'>[]])[],
 ): TopicView[] {
-  const topics = new Map<string, { topic: string; pattern: boolean; nodes: { node: string; subscribers: number }[] }>()
-  for (const [node, found] of parts) {
-    for (const { pattern, subscribers, topic } of found) {
-      const key = `${pattern} ${topic}`
-      const known = topics.get(key) ?? { topic, pattern, nodes: [] }
-      topics.set(key, known)
-      known.nodes.push({ node, subscribers })
-    }
-  }
-
-  const views = Array.from(topics.values(), ({ nodes, pattern, topic }): TopicView => {
+  const all = parts.flatMap(([node, topics]) => topics.map((it) => ({ ...it, node })))
+  const views = Array.from(groupBy(all, (it) => `${it.pattern} ${it.topic}`).values(), (found): TopicView => {
+    const [{ pattern, topic }] = found
+    const nodes = found.map(({ node, subscribers }) => ({ node, subscribers }))
     nodes.sort((a, b) => b.subscribers - a.subscribers)
     return { topic, pattern, subscribers: nodes.reduce((sum, it) => sum + it.subscribers, 0), nodes }
   })

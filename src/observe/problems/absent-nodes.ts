@@ -1,4 +1,4 @@
-import { getOrAdd } from '../../base/maps.ts'
+import { groupBy } from '../../base/maps.ts'
 import { compareNames, isCliNode, splitNodeName } from '../../base/node-name.ts'
 import { DEPLOY_GRACE_MS } from '../../erlang/peers/node-reports.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
@@ -259,9 +259,7 @@ function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, n
 type Direction = Pick<OddPair, 'from' | 'to'>
 
 function groupByPair<T extends Direction>(directions: readonly T[]): T[][] {
-  const pairs = new Map<string, T[]>()
-  for (const it of directions) getOrAdd(pairs, [it.from, it.to].sort().join(' '), () => []).push(it)
-  return [...pairs.values()]
+  return [...groupBy(directions, ({ from, to }) => [from, to].sort().join(' ')).values()]
 }
 
 function cutFinding(both: readonly Direction[], nameOf: NodeNameFormatter): Omit<Finding, 'reason'> {

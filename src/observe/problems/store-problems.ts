@@ -1,3 +1,4 @@
+import { groupBy } from '../../base/maps.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 import type { StoreReport } from '../schema/report.ts'
@@ -28,14 +29,11 @@ function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
 
 /** Returns, for each store's name, the responding nodes that have it open. */
 export function groupOpenStores(model: ClusterModel): ReadonlyMap<string, readonly StoreOnNode[]> {
-  const stores = new Map<string, StoreOnNode[]>()
-  for (const node of model.nodes) {
-    if (!isCurrent(node)) continue
-    for (const store of node.reports.stores) {
-      if (store.role !== 'closed') stores.set(store.name, [...(stores.get(store.name) ?? []), { node, store }])
-    }
-  }
-  return stores
+  const all = [...model.nodes]
+    .filter(isCurrent)
+    .flatMap((node) => node.reports.stores.map((store) => ({ node, store })))
+  const open = all.filter(({ store }) => store.role !== 'closed')
+  return groupBy(open, ({ store }) => store.name)
 }
 
 /** Finds stores that reject writes or are divided, and split copies. An outage is reported once for each store. */
@@ -161,21 +159,11 @@ function problemStart(open: readonly StoreOnNode[]): number | undefined {
   return times.length === 0 ? undefined : Math.min(...times)
 }
 
-/** Groups the nodes by their value for one store option. */
-function groupByOption(
-  open: readonly StoreOnNode[],
-  value: (store: StoreReport) => string,
-): ReadonlyMap<string, StoreOnNode[]> {
-  const found = new Map<string, StoreOnNode[]>()
-  for (const one of open) found.set(value(one.store), [...(found.get(value(one.store)) ?? []), one])
-  return found
-}
-
 /** Finds connected nodes that have a store with the same name open but do not share its data. */
 function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const options = [
-    ['engine', groupByOption(open, ({ engine }) => engine)],
-    ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
+    ['engine', groupBy(open, ({ store }) => store.engine)],
+    ['members', groupBy(open, ({ store }) => store.members.toSorted().join(', '))],
   ] as const
 
   const nodes = open.map(({ node }) => node.name)
@@ -184,7 +172,7 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   for (const [option, groups] of options) {
     if (groups.size < 2) continue
     const sides = Array.from(groups, ([value, side]) => {
-      const server = option === 'engine' ? side[0]?.store.server : null
+      const server = option === 'engine' ? side[0].store.server : null
       return `${value || 'none'}${server ? ` (${server})` : ''} on ${side.map(({ node }) => nameOf(node.name)).join(' and ')}`
     })
     yield { ...base, reason: `the ${option} option is ${sides.join(', but ')}`, shownAt }

@@ -1,5 +1,5 @@
 import { formatLocalTime } from '../../base/local-time.ts'
-import { getOrAdd } from '../../base/maps.ts'
+import { groupBy } from '../../base/maps.ts'
 import { compareNames, isCliNode } from '../../base/node-name.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
@@ -154,9 +154,7 @@ function findingId({ item, kind, nodes }: Finding): string {
  * severity and then newest first, except that a lost quorum comes first, and a cause before its symptoms.
  */
 function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
-  const groups = new Map<string, TrackedFinding[]>()
-  for (const tracked of confirmed) getOrAdd(groups, groupId(tracked.found), () => []).push(tracked)
-
+  const groups = groupBy(confirmed, ({ found }) => groupId(found))
   const isCollapsed = (group: TrackedFinding[]): boolean =>
     group.length > MAX_LISTED_PER_KIND || !!group[0]?.found.source
   const entries = [...groups.values()]

@@ -1,3 +1,4 @@
+import { getOrAdd } from '../../base/maps.ts'
 import { isCliNode, splitNodeName } from '../../base/node-name.ts'
 import type { ConnectError } from '../../erlang/link/errors.ts'
 import type { AutoNamedProcess } from '../../erlang/peers/auto-named-process.ts'
@@ -66,12 +67,7 @@ const trackers = new WeakMap<LocalNode, AbsenceTracker>()
 
 /** Returns the node's tracker, creating it on first use. The first call happens at node startup. */
 export function getAbsenceTracker(node: LocalNode): AbsenceTracker {
-  let absences = trackers.get(node)
-  if (absences === undefined) {
-    absences = new AbsenceTracker(node)
-    trackers.set(node, absences)
-  }
-  return absences
+  return getOrAdd(trackers, node, () => new AbsenceTracker(node))
 }
 
 /** Records why nodes are disconnected, so that an operator can still find the cause hours later. */

@@ -1,5 +1,6 @@
 import { type IntervalHistogram, monitorEventLoopDelay, performance } from 'node:perf_hooks'
 import type { Clock } from '../../base/clock.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { monotonicNow } from '../../base/timers.ts'
 import { atom, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -231,7 +232,7 @@ interface PingedPeer {
   isWaiting: boolean
   pingedAt: number
   /** When the first unanswered ping was sent, or undefined if the last ping was answered. */
-  silentSince: number | undefined
+  silentSince?: number | undefined
   repliedAt?: number
 }
 
@@ -253,11 +254,11 @@ export class RoundTripMeter {
     for (const name of this.#peers.keys()) if (!connected.has(name)) this.#peers.delete(name)
     const now = internalsOf(this.#node).clock.now()
     for (const name of connected) {
-      let peer = this.#peers.get(name)
-      if (peer === undefined) {
-        peer = { times: [], isWaiting: false, pingedAt: Number.NEGATIVE_INFINITY, silentSince: undefined }
-        this.#peers.set(name, peer)
-      }
+      const peer = getOrAdd(this.#peers, name, () => ({
+        times: [],
+        isWaiting: false,
+        pingedAt: Number.NEGATIVE_INFINITY,
+      }))
       // This method is called about once per interval, sometimes slightly early.
       if (!peer.isWaiting && now - peer.pingedAt >= interval * 0.9) this.#schedulePing(name, peer)
     }

@@ -6,6 +6,7 @@ import type { Timer } from '../../base/clock.ts'
 import type { ActiveCondition, ActiveNotice } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { readMemoryUsage } from '../../base/heap.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { isCliNode, isOnThisMachine } from '../../base/node-name.ts'
 import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
@@ -61,12 +62,7 @@ const reporters = new WeakMap<ObservedNode, Reporter>()
 
 /** Returns the node's reporter, which is created on first use and closed with the node. */
 export function getReporter(node: ObservedNode, wallClock: () => number = systemWallClock): Reporter {
-  let reporter = reporters.get(node)
-  if (reporter === undefined) {
-    reporter = new Reporter(node, wallClock)
-    reporters.set(node, reporter)
-  }
-  return reporter
+  return getOrAdd(reporters, node, () => new Reporter(node, wallClock))
 }
 
 /**

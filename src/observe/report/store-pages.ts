@@ -1,12 +1,12 @@
 // The lists that a node's stores provide: keys, locks and search hits.
+
 import { inspectActor } from '../../actors/node-actors.ts'
 import { splitAddress } from '../../actors/protocol/wire.ts'
 import { errorMessage, OptionError } from '../../base/errors.ts'
-import { getOrAdd } from '../../base/maps.ts'
+import { groupBy } from '../../base/maps.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { RECORD_PREFIX } from '../../store/engine/actor-keys.ts'
-import type { Role } from '../../store/locks/candidates.ts'
 import type { Store } from '../../store/store.ts'
 import { storeInternals } from '../../store/store-impl.ts'
 import { findKeys, type KeyPage } from '../../store/values/key-search.ts'
@@ -34,13 +34,9 @@ export function lockPage(node: ObservedNode, { store, filter }: PageRequest, lim
 export function rolePage(node: ObservedNode, request: PageRequest, limit: number): Page<HeldRoleView> {
   const store = findStore(node, request.store)
   const wanted = request.filter?.toLowerCase() ?? ''
-  const groups = new Map<string, Role[]>()
-  for (const role of store.roles) {
-    if (role.name.toLowerCase().includes(wanted)) getOrAdd(groups, `${role.kind} ${role.name}`, () => []).push(role)
-  }
-
-  const roles = Array.from(groups.values(), (holders): HeldRoleView => {
-    const [{ kind, name, waiting }] = holders as [Role]
+  const matches = store.roles.filter(({ name }) => name.toLowerCase().includes(wanted))
+  const roles = Array.from(groupBy(matches, (it) => `${it.kind} ${it.name}`).values(), (holders): HeldRoleView => {
+    const [{ kind, name, waiting }] = holders
     const nodes = [...new Set(holders.map(({ node }) => node))].slice(0, REPORT_LIMITS.names)
     const concurrency = holders.reduce((lowest, it) => Math.min(lowest, it.concurrency ?? 1), Number.MAX_SAFE_INTEGER)
     return { kind, name, nodes, holders: holders.length, concurrency, waiting }

@@ -5,6 +5,7 @@ import { cwd } from 'node:process'
 import { healthCheckClock } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import type { Logger } from '../../base/logger.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { wallClock } from '../../base/timers.ts'
 import { type MethodCounts, methodKey } from '../../calls/protocol/call-stats.ts'
 import { type ResponseCounts, targetKey } from '../../erlang/process/response-times.ts'
@@ -68,12 +69,7 @@ const vitalsByNode = new WeakMap<ObservedNode, Vitals>()
 
 /** Returns the node's vitals, creating them on first use. The first call happens at node startup. */
 export function getVitals(node: ObservedNode): Vitals {
-  let vitals = vitalsByNode.get(node)
-  if (vitals === undefined) {
-    vitals = new Vitals(node)
-    vitalsByNode.set(node, vitals)
-  }
-  return vitals
+  return getOrAdd(vitalsByNode, node, () => new Vitals(node))
 }
 
 /**

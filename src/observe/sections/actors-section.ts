@@ -1,41 +1,33 @@
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
-import type { ActorClassView, ActorHostView, ActorLoad, ActorsView } from '../schema/actors-view.ts'
+import type { ActorClassView, ActorLoad, ActorsView } from '../schema/actors-view.ts'
+import { groupByName } from './parts.ts'
 
 const MAX_CLASSES = 100
 const MAX_SLOW_ACTORS = 20
 
 /** Merges the actors that each node reports. */
 export function buildActors(model: ClusterModel): ActorsView {
-  const nodes = reportingHosts(model)
-  const hostsByClass = new Map<string, ActorHostView[]>()
-  for (const node of nodes) {
-    for (const { name, ...load } of node.reports.actors.classes) {
-      hostsByClass.set(name, [...(hostsByClass.get(name) ?? []), { node: node.name, ...load }])
+  const groups = groupByName(model, ({ isTsunagi, reports }) => (isTsunagi ? reports.actors.classes : []))
+  const classes = groups.slice(0, MAX_CLASSES).map(([name, parts]): ActorClassView => {
+    const hosts = parts.map(({ node, part: { name: _, ...load } }) => ({ node: node.name, ...load }))
+    return {
+      name,
+      actors: sum(hosts, 'actors'),
+      turns: sum(hosts, 'turns'),
+      queued: sum(hosts, 'queued'),
+      runningTasks: sum(hosts, 'runningTasks'),
+      failingTasks: sum(hosts, 'failingTasks'),
+      nodes: hosts,
     }
-  }
+  })
 
-  const classes = [...hostsByClass]
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-    .slice(0, MAX_CLASSES)
-    .map(([name, hosts]): ActorClassView => {
-      return {
-        name,
-        actors: sum(hosts, 'actors'),
-        turns: sum(hosts, 'turns'),
-        queued: sum(hosts, 'queued'),
-        runningTasks: sum(hosts, 'runningTasks'),
-        failingTasks: sum(hosts, 'failingTasks'),
-        nodes: hosts,
-      }
-    })
-
-  const slowest = nodes
+  const slowest = reportingHosts(model)
     .flatMap(({ name, reports }) => reports.actors.slowest.map((actor) => ({ node: name, ...actor })))
     .sort((a, b) => b.durationMs - a.durationMs)
     .slice(0, MAX_SLOW_ACTORS)
 
-  return { classes, total: hostsByClass.size, slowest }
+  return { classes, total: groups.length, slowest }
 }
 
 /** Counts the live actors in the cluster. Returns null if no node hosts a class. */

@@ -1,11 +1,11 @@
 import { LATENCY_BOUNDS_MS, type Latencies } from '../../base/latency-histogram.ts'
-import { getOrAdd } from '../../base/maps.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import { CALL_RESULTS, type MethodCounts } from '../../calls/protocol/call-stats.ts'
 import { CALL_OUTCOMES, type ResponseCounts } from '../../erlang/process/response-times.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 import type { CallLoad, CallsView, ModuleView, ResponseView } from '../schema/calls-view.ts'
+import { sortedGroups } from './parts.ts'
 
 const MAX_MODULES = 500
 const MAX_TARGETS = 500
@@ -26,7 +26,7 @@ export function buildCalls(model: ClusterModel): CallsView {
     ({ name, reports: { calls } }) =>
       calls?.targets.map((counts) => ({ ...counts, node: name, seconds: calls.seconds })) ?? [],
   )
-  const modules = groupBy(rows, ({ isActor, module }) => `${module} ${isActor}`)
+  const modules = sortedGroups(rows, ({ isActor, module }) => `${module} ${isActor}`)
 
   const responses = buildResponses(model).sort((a, b) => b.rate * b.meanMs - a.rate * a.meanMs)
 
@@ -44,7 +44,7 @@ export function buildResponses(model: ClusterModel): ResponseView[] {
       responses?.targets.map((counts) => ({ ...counts, seconds: responses.seconds })) ?? [],
   )
 
-  return groupBy(rows, (row) => `${targetName(row)} ${row.kind}`).flatMap(([, group]) => {
+  return sortedGroups(rows, (row) => `${targetName(row)} ${row.kind}`).flatMap(([, group]) => {
     const [first] = group
     const rate = rateOf(group, (row) => sum(CALL_OUTCOMES.map((outcome) => row[outcome])))
     const { meanMs, p99Ms } = mergeLatencies(group)
@@ -67,12 +67,12 @@ function applicationNodes(model: ClusterModel): KnownNode[] {
 
 function buildModule(rows: readonly Row[]): ModuleView {
   const { isActor, module } = rows[0] as Row
-  const methods = groupBy(rows, ({ method }) => method)
+  const methods = sortedGroups(rows, ({ method }) => method)
   return {
     name: module,
     isActor,
     methods: methods.map(([name, group]) => ({ name, providers: group.length, ...mergeLoad(group) })),
-    providers: groupBy(rows, ({ node }) => node).map(([node, group]) => ({ node, ...mergeLoad(group) })),
+    providers: sortedGroups(rows, ({ node }) => node).map(([node, group]) => ({ node, ...mergeLoad(group) })),
   }
 }
 
@@ -105,13 +105,6 @@ function mergeLatencies(rows: readonly (Latencies & Period)[]): Pick<CallLoad, '
 /** Adds rates rather than counts, because a node that has just started reports a shorter period. */
 function rateOf<T extends Period>(rows: readonly T[], count: (row: T) => number): number {
   return sum(rows.map((row) => (row.seconds > 0 ? count(row) / row.seconds : 0)))
-}
-
-/** The groups are sorted by key. */
-function groupBy<T>(rows: readonly T[], keyOf: (row: T) => string): [string, T[]][] {
-  const groups = new Map<string, T[]>()
-  for (const row of rows) getOrAdd(groups, keyOf(row), () => []).push(row)
-  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1))
 }
 
 function sum(values: readonly number[]): number {

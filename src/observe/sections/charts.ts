@@ -1,3 +1,4 @@
+import { getOrAdd } from '../../base/maps.ts'
 import type { Sample } from '../schema/report.ts'
 import type { ChartColumn, ChartNode, ChartsView, Metric } from '../schema/view.ts'
 
@@ -74,20 +75,11 @@ export class Charts {
   }
 
   #put(node: string, column: number, values: Sample['values'], onlyEmpty = false): void {
-    let series = this.#nodes.get(node)
-    if (series === undefined) {
-      if (this.#nodes.size >= MAX_CHARTS) return
-      series = new Map()
-      this.#nodes.set(node, series)
-    }
-
+    if (!this.#nodes.has(node) && this.#nodes.size >= MAX_CHARTS) return
+    const series = getOrAdd(this.#nodes, node, (): Series => new Map())
     for (const [metric, value] of Object.entries(values)) {
       if (!METRICS.has(metric)) continue
-      let points = series.get(metric)
-      if (points === undefined) {
-        points = Array.from({ length: COLUMNS }, () => null)
-        series.set(metric, points)
-      }
+      const points = getOrAdd(series, metric, () => Array.from({ length: COLUMNS }, () => null))
       if (!onlyEmpty || points[column] === null) points[column] = value
     }
   }

@@ -1,3 +1,4 @@
+import { groupBy } from '../../base/maps.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import type { KnownNode } from '../model/known-node.ts'
 
@@ -12,13 +13,11 @@ export function groupByName<T extends { readonly name: string }>(
   model: ClusterModel,
   getParts: (node: KnownNode) => readonly T[],
 ): [name: string, parts: Part<T>[]][] {
-  const groups = new Map<string, Part<T>[]>()
-  for (const node of model.reporting()) {
-    for (const part of getParts(node)) {
-      const group = groups.get(part.name)
-      if (group === undefined) groups.set(part.name, [{ node, part }])
-      else group.push({ node, part })
-    }
-  }
-  return [...groups].sort(([a], [b]) => (a < b ? -1 : 1))
+  const parts = model.reporting().flatMap((node) => getParts(node).map((part) => ({ node, part })))
+  return sortedGroups(parts, ({ part }) => part.name)
+}
+
+/** Groups items, and sorts the groups by their keys. */
+export function sortedGroups<T>(items: readonly T[], keyOf: (item: T) => string): [string, T[]][] {
+  return [...groupBy(items, keyOf)].sort(([a], [b]) => (a < b ? -1 : 1))
 }

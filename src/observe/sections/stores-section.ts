@@ -1,3 +1,4 @@
+import { groupBy } from '../../base/maps.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import { createNameFormatter, type Finding, isCurrent } from '../problems/finding.ts'
 import { findQuorum } from '../problems/quorum-margin.ts'
@@ -37,12 +38,8 @@ function describeOutage(store: string, findings: readonly Finding[]): StoreView[
 }
 
 function buildStore(name: string, parts: readonly Part<StoreReport>[]): Omit<StoreView, 'outage' | 'quorum'> {
-  const loaders = new Map<string, number>()
-  for (const { part } of parts) {
-    if (part.loader !== null) loaders.set(part.loader, (loaders.get(part.loader) ?? 0) + 1)
-  }
-
-  const [mostReported] = [...loaders].sort((a, b) => b[1] - a[1])
+  const loaders = parts.flatMap(({ part }) => part.loader ?? [])
+  const [mostReported] = [...groupBy(loaders, (loader) => loader).values()].sort((a, b) => b.length - a.length)
   // `reporting` sorts this node first.
   const first = parts[0]?.part
   const functions = mergeFunctions(parts)
@@ -71,17 +68,15 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): Omit<Sto
 
 /** Groups functions by name and source, since nodes may have different sources under the same name. */
 function mergeFunctions(parts: readonly Part<StoreReport>[]): FunctionView[] {
-  type Mutable = Omit<FunctionView, 'nodes' | 'errors'> & { nodes: string[]; errors: FunctionView['errors'][number][] }
-  const found = new Map<string, Mutable>()
-  for (const { node, part } of parts) {
-    for (const { error, hash, name, state, version } of part.functions) {
-      const key = `${name} ${hash}`
-      const known = found.get(key) ?? { name, version, hash, nodes: [], errors: [] }
-      found.set(key, known)
-      if (state === 'ready') known.nodes.push(node.name)
-      else if (error !== null) known.errors.push({ node: node.name, reason: error })
-    }
-  }
+  const all = parts.flatMap(({ node, part }) => part.functions.map((it) => ({ ...it, node: node.name })))
+  const views = Array.from(groupBy(all, ({ hash, name }) => `${name} ${hash}`).values(), (copies): FunctionView => {
+    const [{ hash, name, version }] = copies
+    const nodes = copies.flatMap(({ node, state }) => (state === 'ready' ? node : []))
+    const errors = copies.flatMap(({ error, node, state }) =>
+      state === 'ready' || error === null ? [] : { node, reason: error },
+    )
+    return { name, version, hash, nodes, errors }
+  })
 
-  return [...found.values()].sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
+  return views.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : 0))
 }
