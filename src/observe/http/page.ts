@@ -7,14 +7,13 @@ import { pageFiles } from './page-files.ts'
 
 const compress = promisify(gzip)
 
-/** A static file of the dashboard, with its compressed variants. */
+/** A static file of the dashboard. */
 export interface Asset {
   readonly type: string
   readonly etag: string
   /** Whether its name contains a hash of its content, so that browsers can cache it forever. */
   readonly hashed: boolean
   readonly plain: Uint8Array<ArrayBuffer>
-  readonly br: Uint8Array<ArrayBuffer> | undefined
   readonly gzip: Uint8Array<ArrayBuffer> | undefined
 }
 
@@ -47,8 +46,8 @@ export async function loadPage(from = pageFiles): Promise<ReadonlyMap<string, As
     .map(async ([name, plain]): Promise<[string, Asset]> => {
       const type = CONTENT_TYPES[extname(name)] as string
       const etag = `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`
-      const gzip = files.get(`${name}.gz`) ?? (await gzipIfSmaller(type, plain))
-      return [`/${name}`, { type, etag, hashed: name.startsWith('assets/'), plain, br: files.get(`${name}.br`), gzip }]
+      const gzip = await gzipIfSmaller(type, plain)
+      return [`/${name}`, { type, etag, hashed: name.startsWith('assets/'), plain, gzip }]
     })
   return new Map(await Promise.all(assets))
 }
@@ -70,7 +69,7 @@ async function gzipIfSmaller(type: string, plain: Uint8Array): Promise<Uint8Arra
   return small.length < plain.length ? small : undefined
 }
 
-/** Responds with the file in the best encoding the browser accepts, or with 304 if its copy is current. */
+/** Responds with the file compressed if the browser accepts that, or with 304 if its copy is current. */
 export function serveAsset(asset: Asset, header: (name: string) => string | undefined): Response {
   const headers: Record<string, string> = {
     'content-type': asset.type,
@@ -79,10 +78,8 @@ export function serveAsset(asset: Asset, header: (name: string) => string | unde
     vary: 'accept-encoding',
   }
   if (matches(header('if-none-match'), asset.etag)) return new Response(null, { status: 304, headers })
-  const accepted = header('accept-encoding') ?? ''
-  const encoding = (['br', 'gzip'] as const).find((it) => asset[it] !== undefined && accepts(accepted, it))
-  if (encoding !== undefined) headers['content-encoding'] = encoding
-  return new Response(encoding === undefined ? asset.plain : asset[encoding], { headers })
+  if (asset.gzip === undefined || !acceptsGzip(header('accept-encoding'))) return new Response(asset.plain, { headers })
+  return new Response(asset.gzip, { headers: { ...headers, 'content-encoding': 'gzip' } })
 }
 
 /** RFC 9110, section 13.1.2. Accepts weak tags, because proxies that compress a response weaken its tag. */
@@ -91,9 +88,9 @@ function matches(ifNoneMatch: string | undefined, etag: string): boolean {
   return tags.includes(etag) || tags.includes('*')
 }
 
-function accepts(header: string, encoding: string): boolean {
+function acceptsGzip(header = ''): boolean {
   return header.split(',').some((part) => {
     const [name = '', ...parameters] = part.split(';').map((it) => it.trim().toLowerCase())
-    return name === encoding && !parameters.some((it) => /^q=0(?:\.0*)?$/.test(it))
+    return name === 'gzip' && !parameters.some((it) => /^q=0(?:\.0*)?$/.test(it))
   })
 }
