@@ -5,12 +5,10 @@ import type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 import {
   type DashboardOptions,
   type MountOptions,
-  type ResolvedAccess,
   resolveDashboardOptions,
   resolveMountOptions,
 } from './http/dashboard-options.ts'
 import type { ObservedNode } from './report/observed-node.ts'
-import type { Observatory } from './schema/observatory.ts'
 
 /**
  * Opens a dashboard of the whole cluster with its own server, for `startNode({ dashboard })`. It closes with the
@@ -26,7 +24,7 @@ export function openDashboard(
   return withNode(node, async (node) => {
     const resolved = resolveDashboardOptions(options, '')
     const { serveDashboard } = await loadServer()
-    return serveDashboard(node, observatoryFor(node, resolved, resolved.token === undefined), resolved)
+    return serveDashboard(node, createObservatory(node, resolved, resolved.token === undefined), resolved)
   })
 }
 
@@ -47,7 +45,7 @@ export function mountDashboard(
   return withNode(node, async (node) => {
     const resolved = resolveMountOptions(options)
     const { attachDashboard } = await loadServer()
-    return attachDashboard(node, observatoryFor(node, resolved), resolved)
+    return attachDashboard(node, createObservatory(node, resolved, false), resolved)
   })
 }
 
@@ -57,8 +55,4 @@ async function loadServer(): Promise<typeof import('./http/dashboard.ts')> {
   } catch (error) {
     throw explainBundleError('the dashboard', error)
   }
-}
-
-function observatoryFor(node: ObservedNode, { actions, tail }: ResolvedAccess, isRedacted = false): Observatory {
-  return createObservatory(node, { actions, tail }, isRedacted)
 }

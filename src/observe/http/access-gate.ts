@@ -25,23 +25,28 @@ export interface IncomingRequest {
   readonly localAddress: string | undefined
 }
 
+/** The number of wrong tokens that an address may send per minute, which prevents guessing. */
+const MAX_WRONG_TOKENS = 10
+
 /** Checks the host, origin and credentials of each request. */
 export class AccessGate {
   readonly #access: ResolvedAccess
   readonly #credentials: Credentials | undefined
-  readonly #attempts: LoginThrottle
   readonly #refusals: RejectionCounter
+  readonly #wrongTokens: FailureBudget
+  readonly #logger: Logger
 
   constructor(
     access: ResolvedAccess,
     credentials: Credentials | undefined,
-    attempts: LoginThrottle,
     refusals: RejectionCounter,
+    { clock, logger }: { readonly clock: Clock; readonly logger: Logger },
   ) {
     this.#access = access
     this.#credentials = credentials
-    this.#attempts = attempts
     this.#refusals = refusals
+    this.#wrongTokens = new FailureBudget({ clock, maxFailures: MAX_WRONG_TOKENS, refillMs: 60_000 })
+    this.#logger = logger
   }
 
   get hasToken(): boolean {
@@ -104,38 +109,40 @@ export class AccessGate {
 
   /** Exchanges a token for a cookie, and redirects to the page without the token in its address. */
   async logIn(visit: IncomingRequest, given: string): Promise<Response> {
-    const wait = this.#attempts.wait(visit.address)
-    if (wait > 0) {
-      this.#refusals.count('too_many_attempts')
-      return loginPage('wait', retryAfter(wait))
+    const wait = this.#blockedForMs(visit.address)
+    if (wait > 0) return loginPage('wait', retryAfter(wait))
+    if (this.#credentials?.isToken(given) === true) {
+      return redirect('./', { 'set-cookie': await this.#credentials.cookie({ isSecure: usesHttps(visit) }) })
     }
-
-    if (this.#credentials?.isToken(given) !== true) {
-      this.#attempts.recordFailure(visit.address)
-      this.#refusals.count('unauthorized')
-      return loginPage('wrong')
-    }
-
-    return new Response(null, {
-      status: 303,
-      headers: {
-        location: './',
-        'set-cookie': await this.#credentials.cookie({ isSecure: usesHttps(visit) }),
-        'cache-control': 'no-store',
-      },
-    })
+    this.#countWrongToken(visit.address)
+    return loginPage('wrong')
   }
 
-  #checkBearerToken(visit: IncomingRequest, bearer: string): Response | undefined {
-    const wait = this.#attempts.wait(visit.address)
-    if (wait > 0) {
-      this.#refusals.count('too_many_attempts')
+  #checkBearerToken({ address }: IncomingRequest, bearer: string): Response | undefined {
+    const wait = this.#blockedForMs(address)
+    if (wait > 0)
       return rejectionResponse('too_many_attempts', 'too many wrong tokens; wait a minute', retryAfter(wait))
-    }
     if (this.#credentials?.isToken(bearer) === true) return undefined
-    this.#attempts.recordFailure(visit.address)
-    this.#refusals.count('unauthorized')
+    this.#countWrongToken(address)
     return unauthorized()
+  }
+
+  /** Returns 0 if an address may try a token now. Otherwise it counts the refusal. */
+  #blockedForMs(address: string): number {
+    const wait = this.#wrongTokens.retryAfterMs(address)
+    if (wait > 0) this.#refusals.count('too_many_attempts')
+    return wait
+  }
+
+  /** Logs an address's first failure and the failure that gets it blocked. */
+  #countWrongToken(address: string): void {
+    this.#refusals.count('unauthorized')
+    const left = this.#wrongTokens.charge(address)
+    if (left === MAX_WRONG_TOKENS - 1) this.#logger.warn({ address }, `dashboard: wrong token from ${address}`)
+    if (left > 0) return
+    const block = addressBlock(address)
+    const text = `dashboard: ${MAX_WRONG_TOKENS} wrong tokens from ${block}, which is blocked for now`
+    this.#logger.warn({ address, block, wait: this.#wrongTokens.retryAfterMs(address) }, text)
   }
 
   #refuse(kind: HttpRefusal, visit: IncomingRequest, detail: string, message: string): Response {
@@ -170,36 +177,6 @@ function usesHttps({ header, secure }: IncomingRequest): boolean {
 /** The token of an `Authorization: Bearer` header. */
 function parseBearerToken(header: string | null): string | undefined {
   return /^Bearer +(\S+)$/i.exec(header ?? '')?.[1]
-}
-
-/** The number of wrong tokens that an address may send per minute. */
-const MAX_WRONG_TOKENS = 10
-const MINUTE_MS = 60_000
-
-/** Limits wrong tokens per address, to prevent guessing. */
-export class LoginThrottle {
-  readonly #budget: FailureBudget
-  readonly #logger: Logger
-
-  constructor(clock: Clock, logger: Logger) {
-    this.#budget = new FailureBudget({ clock, maxFailures: MAX_WRONG_TOKENS, refillMs: MINUTE_MS })
-    this.#logger = logger
-  }
-
-  /** Returns how long an address must wait before trying again, in milliseconds; 0 if it may try now. */
-  wait(address: string): number {
-    return this.#budget.retryAfterMs(address)
-  }
-
-  /** Counts a wrong token. Logs an address's first failure and the failure that gets it blocked. */
-  recordFailure(address: string): void {
-    const left = this.#budget.charge(address)
-    if (left === MAX_WRONG_TOKENS - 1) this.#logger.warn({ address }, `dashboard: wrong token from ${address}`)
-    if (left > 0) return
-    const block = addressBlock(address)
-    const text = `dashboard: ${MAX_WRONG_TOKENS} wrong tokens from ${block}, which is blocked for now`
-    this.#logger.warn({ address, block, wait: this.wait(address) }, text)
-  }
 }
 
 /** The name or address in a `Host` header, in lower case, without port and brackets; undefined if it is invalid. */

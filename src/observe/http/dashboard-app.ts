@@ -10,14 +10,13 @@ import type { Action, Observatory, PageQuery } from '../schema/observatory.ts'
 import type { SectionName } from '../schema/view.ts'
 import { SECTIONS } from '../sections/sections.ts'
 import type { AccessGate, IncomingRequest } from './access-gate.ts'
-import type { ResolvedMountOptions } from './dashboard-options.ts'
+import type { OpenEndpoint, ResolvedMountOptions } from './dashboard-options.ts'
 import { type Feed, type FeedConnection, openTail, STREAM_HEADERS, type Viewers } from './feed.ts'
 import { type Asset, serveAsset } from './page.ts'
 import {
   addSecurityHeaders,
   errorResponse,
   type HttpRefusal,
-  hasContentType,
   jsonResponse,
   parsePath,
   parseQuery,
@@ -84,17 +83,13 @@ export class DashboardApp {
     const address = incoming?.socket.remoteAddress ?? 'unknown'
     const connection = { address, cut: outgoing === undefined ? undefined : () => void outgoing.destroy() }
 
-    if (!ALLOWED_METHODS.includes(request.method)) {
-      return this.#reject('method_not_allowed', 'allowed methods: GET, HEAD, POST', {
-        allow: ALLOWED_METHODS.join(', '),
-      })
-    }
+    if (!ALLOWED_METHODS.includes(request.method)) return this.#rejectMethod(ALLOWED_METHODS)
 
     const path = parsePath(target, options.path)
     if (path === undefined) return this.#reject('bad_request', 'invalid path')
 
-    const open = this.#openEndpoint(path, request.method, target)
-    if (open !== undefined) return await open
+    const open = [...options.open].find((name) => path === `/${name}`)
+    if (open !== undefined && request.method !== 'POST') return await this.#probe(open, target)
 
     const visit: IncomingRequest = {
       method: request.method,
@@ -119,16 +114,11 @@ export class DashboardApp {
     return await (isLogin ? (gate.checkOrigin(visit) ?? serve()) : gate.guard(visit, serve))
   }
 
-  #openEndpoint(path: string, method: string, target: string): Response | Promise<Response> | undefined {
-    const name = (['alive', 'ready', 'metrics'] as const).find((it) => path === `/${it}`)
-    if (name === undefined || method === 'POST' || !this.#parts.options.open.has(name)) return undefined
-    return this.#probe(name, target)
-  }
-
-  #probe(name: 'alive' | 'ready' | 'metrics', target: string): Response | Promise<Response> {
+  #probe(name: OpenEndpoint, target: string): Response | Promise<Response> {
     const { gate, metrics, node, options } = this.#parts
     if (name === 'metrics') return metrics()
-    if (name === 'alive') return alive()
+    // The liveness probe always succeeds: restarting a node that waits for other nodes would not help.
+    if (name === 'alive') return jsonResponse({ alive: true })
     const needsToken = gate.hasToken && !options.open.has('ready')
     return ready(node, options.readyNodes, parseQuery(target), needsToken)
   }
@@ -136,7 +126,7 @@ export class DashboardApp {
   #makeRoutes(): Hono<Env> {
     const { observatory } = this.#parts
     // Routes match the path that the gate has checked, not one that Hono parses again.
-    const routes = new Hono<Env>({ getPath: (_request, options) => asBindings(options?.env)?.visit.path ?? '' })
+    const routes = new Hono<Env>({ getPath: (_request, options) => options?.env?.visit.path ?? '' })
     routes.get('/alive', ({ req }) => this.#probe('alive', req.url))
     routes.get('/ready', ({ req }) => this.#probe('ready', req.url))
     routes.get('/metrics', ({ req }) => this.#probe('metrics', req.url))
@@ -161,7 +151,7 @@ export class DashboardApp {
 
   #events({ env, req }: Context<Env>): Response {
     // For HEAD, Hono would call the GET handler and leave the stream open.
-    if (req.method === 'HEAD') return this.#reject('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
+    if (req.method === 'HEAD') return this.#rejectMethod(['GET'])
 
     const { query } = env.visit
     const wanted = query.get('sections')?.split(',')
@@ -178,7 +168,7 @@ export class DashboardApp {
   }
 
   #tail({ env, req }: Context<Env>): Response {
-    if (req.method === 'HEAD') return this.#reject('method_not_allowed', 'allowed method: GET', { allow: 'GET' })
+    if (req.method === 'HEAD') return this.#rejectMethod(['GET'])
     const { observatory, options, viewers } = this.#parts
     const pubsub = env.visit.query.get('pubsub')
     const topic = env.visit.query.get('topic')
@@ -202,12 +192,9 @@ export class DashboardApp {
   async #act({ env, req }: Context<Env>): Promise<Response> {
     const { logger, observatory, options } = this.#parts
     if (!options.actions) return this.#reject('forbidden', 'actions are disabled; see the actions option')
-    if (!hasContentType(req.header('content-type') ?? null, 'application/json')) {
-      return errorResponse(415, 'unsupported_type', 'expected application/json')
-    }
 
-    const text = await readBody(req.raw)
-    if (text === undefined) return errorResponse(413, 'too_long', 'expected less than 16 KiB of UTF-8')
+    const text = await readBody(req.raw, 'application/json')
+    if (typeof text !== 'string') return text
 
     const action = parseJsonObject(text)
     if (action === undefined) return this.#reject('bad_request', 'expected an action as a JSON object')
@@ -225,12 +212,8 @@ export class DashboardApp {
   async #login({ env, req }: Context<Env>): Promise<Response> {
     const { gate } = this.#parts
     if (!gate.hasToken) return this.#reject('not_found', 'this dashboard has no token')
-    if (!hasContentType(req.header('content-type') ?? null, 'application/x-www-form-urlencoded')) {
-      return errorResponse(415, 'unsupported_type', 'expected application/x-www-form-urlencoded')
-    }
-    const text = await readBody(req.raw)
-    if (text === undefined) return errorResponse(413, 'too_long', 'expected less than 16 KiB of UTF-8')
-    return gate.logIn(env.visit, new URLSearchParams(text).get('token') ?? '')
+    const text = await readBody(req.raw, 'application/x-www-form-urlencoded')
+    return typeof text === 'string' ? gate.logIn(env.visit, new URLSearchParams(text).get('token') ?? '') : text
   }
 
   async #asset({ env, req }: Context<Env>): Promise<Response> {
@@ -245,14 +228,15 @@ export class DashboardApp {
     return serveAsset(asset, (name) => req.header(name))
   }
 
+  #rejectMethod(allowed: readonly string[]): Response {
+    const allow = allowed.join(', ')
+    return this.#reject('method_not_allowed', `allowed methods: ${allow}`, { allow })
+  }
+
   #reject(kind: HttpRefusal, message: string, headers = {}): Response {
     this.#parts.refusals.count(kind)
     return rejectionResponse(kind, message, headers)
   }
-}
-
-function asBindings(env: unknown): Env['Bindings'] | undefined {
-  return env as Env['Bindings'] | undefined
 }
 
 function parseJsonObject(text: string): object | undefined {
@@ -276,11 +260,6 @@ function toErrorResponse(error: TsunagiError): Response {
   }
   const status = error instanceof OptionError ? 400 : (statuses[error.code] ?? 502)
   return errorResponse(status, error.code, error.message)
-}
-
-/** The liveness probe. Always succeeds: restarting a node that waits for other nodes would not help. */
-function alive(): Response {
-  return jsonResponse({ alive: true })
 }
 
 /** The readiness probe: 503 while `node.isReady()` is false. `?quorum=true` includes stores with `members`. */

@@ -1,5 +1,5 @@
 import { once } from 'node:events'
-import { createServer, type IncomingMessage, type RequestListener, type Server, type ServerResponse } from 'node:http'
+import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from 'node:http'
 import type { AddressInfo, Socket } from 'node:net'
 import { getRequestListener } from '@hono/node-server'
 import { TsunagiError } from '../../base/errors.ts'
@@ -8,7 +8,7 @@ import { wallClock } from '../../base/timers.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Observatory } from '../schema/observatory.ts'
-import { AccessGate, LoginThrottle } from './access-gate.ts'
+import { AccessGate } from './access-gate.ts'
 import { Credentials } from './credentials.ts'
 import { DashboardApp, type NodeBindings } from './dashboard-app.ts'
 import type { ResolvedDashboardOptions, ResolvedMountOptions } from './dashboard-options.ts'
@@ -44,7 +44,7 @@ export interface Dashboard extends AsyncDisposable {
 /** Replaceable parts, for tests. */
 export interface DashboardInternals {
   readonly page?: () => Promise<ReadonlyMap<string, Asset> | undefined>
-  readonly server?: Partial<ServerLimits>
+  readonly server?: Partial<typeof LIMITS>
   readonly wallClock?: () => number
 }
 
@@ -75,14 +75,13 @@ export async function serveDashboard(
   const allowedHosts = new Set([...options.allowedHosts, options.host.toLowerCase()])
   const parts = assemble(node, observatory, { ...options, path: '', allowedHosts }, internals)
   try {
-    const server = await DashboardServer.listen(options, parts.handler, internals.server)
+    const server = await listen(options, parts.handler, internals.server)
     const close = closeWithNode(node, async () => {
       await parts.close()
       await server.close()
     })
-    const { address, url } = server
-    warnAboutMissingTls(node, address)
-    return { address, url, close, [Symbol.asyncDispose]: close }
+    warnAboutMissingTls(node, server.address)
+    return { ...server, close, [Symbol.asyncDispose]: close }
   } catch (error) {
     await parts.close()
     throw error
@@ -90,10 +89,9 @@ export async function serveDashboard(
 }
 
 function warnAboutMissingTls(node: ObservedNode, { host, port }: Dashboard['address']): void {
-  const { logger } = internalsOf(node)
   if (isLoopbackHost(host)) return
   const text = `the dashboard listens on ${host} port ${port} without TLS: anyone who can read the traffic can read its token. Put a TLS proxy in front of it, or use it only in a trusted network`
-  logger.warn({ host, port }, text)
+  internalsOf(node).logger.warn({ host, port }, text)
 }
 
 /** Returns an idempotent `close`, which also runs first when the node closes. */
@@ -129,7 +127,7 @@ function assemble(
     node,
     observatory,
     options,
-    gate: new AccessGate(options, credentials, new LoginThrottle(clock, logger), refusals),
+    gate: new AccessGate(options, credentials, refusals, { clock, logger }),
     refusals,
     viewers,
     feed: new Feed(observatory, viewers),
@@ -164,100 +162,58 @@ function assemble(
 }
 
 /** Limits on clients; times in milliseconds. */
-export interface ServerLimits {
+const LIMITS = {
   /** The time allowed for receiving a request's headers, measured from the start of the connection. */
-  readonly headersTimeout: number
-  /** The time allowed for receiving the whole request. */
-  readonly requestTimeout: number
-  /** The time allowed between two requests on a connection. */
-  readonly keepAliveTimeout: number
-  /** The time allowed without traffic in either direction. Must be longer than the streams' heartbeat interval. */
-  readonly idleTimeout: number
-  /** How often the timeouts above are checked. */
-  readonly checkInterval: number
-  /** The number of connections allowed in addition to the viewers' streams. */
-  readonly visitors: number
-}
-
-const LIMITS: ServerLimits = {
   headersTimeout: 10_000,
+  /** The time allowed for receiving the whole request. */
   requestTimeout: 20_000,
+  /** The time allowed between two requests on a connection. */
   keepAliveTimeout: 10_000,
+  /** The time allowed without traffic in either direction. Must be longer than the streams' heartbeat interval. */
   idleTimeout: 60_000,
-  checkInterval: 5_000,
+  /** How often the timeouts above are checked. */
+  connectionsCheckingInterval: 5_000,
+  /** The number of connections allowed in addition to the viewers' streams. */
   visitors: 128,
 }
 
-export class DashboardServer {
-  readonly #server: Server
-  readonly #sockets = new Set<Socket>()
+/** Starts an HTTP server. Its `close` also closes all connections. @throws TsunagiError `ERR_LISTEN` */
+export async function listen(
+  { host, port, viewers }: Pick<ResolvedDashboardOptions, 'host' | 'port' | 'viewers'>,
+  listener: RequestListener,
+  limits: Partial<typeof LIMITS> = {},
+): Promise<Omit<Dashboard, typeof Symbol.asyncDispose>> {
+  const { idleTimeout, visitors, ...timeouts } = { ...LIMITS, ...limits }
+  const server = createServer({ ...timeouts, maxHeaderSize: 16 * 1024, requireHostHeader: true }, listener)
+  server.timeout = idleTimeout
+  server.maxConnections = viewers + visitors
+  server.maxHeadersCount = 100
 
-  private constructor(server: Server) {
-    this.#server = server
-    server.on('connection', (socket) => {
-      this.#sockets.add(socket)
-      socket.on('close', () => this.#sockets.delete(socket))
-    })
+  const sockets = new Set<Socket>()
+  server.on('connection', (socket) => {
+    sockets.add(socket)
+    socket.on('close', () => sockets.delete(socket))
+  })
+
+  try {
+    server.listen({ host, port, exclusive: true })
+    await once(server, 'listening')
+  } catch (cause) {
+    const { code, message } = cause as NodeJS.ErrnoException
+    const reason = code === 'EADDRINUSE' ? 'the port is in use (port 0 selects a free one)' : message
+    throw new TsunagiError('ERR_LISTEN', `the dashboard cannot listen on ${host} port ${port}: ${reason}`, { cause })
   }
 
-  /** @throws TsunagiError `ERR_LISTEN` */
-  static async listen(
-    { host, port, viewers }: { readonly host: string; readonly port: number; readonly viewers: number },
-    listener: RequestListener,
-    limits: Partial<ServerLimits> = {},
-  ): Promise<DashboardServer> {
-    const { checkInterval, headersTimeout, idleTimeout, keepAliveTimeout, requestTimeout, visitors } = {
-      ...LIMITS,
-      ...limits,
-    }
-
-    const server = createServer(
-      {
-        connectionsCheckingInterval: checkInterval,
-        headersTimeout,
-        keepAliveTimeout,
-        maxHeaderSize: 16 * 1024,
-        requestTimeout,
-        requireHostHeader: true,
-      },
-      listener,
-    )
-
-    server.timeout = idleTimeout
-    server.maxConnections = viewers + visitors
-    server.maxHeadersCount = 100
-
-    const dashboard = new DashboardServer(server)
-    try {
-      server.listen({ host, port, exclusive: true })
-      await once(server, 'listening')
-    } catch (cause) {
-      const { code, message } = cause as NodeJS.ErrnoException
-      const reason = code === 'EADDRINUSE' ? 'the port is in use (port 0 selects a free one)' : message
-      throw new TsunagiError('ERR_LISTEN', `the dashboard cannot listen on ${host} port ${port}: ${reason}`, { cause })
-    }
-
-    return dashboard
-  }
-
-  get address(): { readonly host: string; readonly port: number } {
-    const { address, port } = this.#server.address() as AddressInfo
-    return { host: address, port }
-  }
-
-  /** The address for a browser on this machine. */
-  get url(): string {
-    const { host, port } = this.address
-    const name = host === '0.0.0.0' ? '127.0.0.1' : host === '::' ? '::1' : host
-    return `http://${name.includes(':') ? `[${name}]` : name}:${port}/`
-  }
-
-  /** Closes the server and all connections. */
-  async close(): Promise<void> {
-    if (!this.#server.listening) return
-    const closed = once(this.#server, 'close')
-    this.#server.close()
-    for (const socket of this.#sockets) socket.destroy()
-    await closed
+  const bound = server.address() as AddressInfo
+  const name = bound.address === '0.0.0.0' ? '127.0.0.1' : bound.address === '::' ? '::1' : bound.address
+  return {
+    address: { host: bound.address, port: bound.port },
+    url: `http://${name.includes(':') ? `[${name}]` : name}:${bound.port}/`,
+    async close() {
+      const closed = once(server, 'close')
+      server.close()
+      for (const socket of sockets) socket.destroy()
+      await closed
+    },
   }
 }

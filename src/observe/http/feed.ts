@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import type { Observatory, TailMessage, Update } from '../schema/observatory.ts'
 import type { SectionName, TimelineEvent } from '../schema/view.ts'
 import { SECTIONS } from '../sections/sections.ts'
@@ -47,13 +48,10 @@ export class Feed {
    * @param cursor the last timeline event that the viewer has received; 0 for none
    */
   open(connection: FeedConnection, sections: ReadonlySet<SectionName>, cursor: number): ViewerStream | undefined {
-    const stream = this.#viewers.open(
-      connection,
-      () => this.#catchUp(viewer),
-      () => {
-        if (this.#open.delete(viewer)) this.#follow()
-      },
-    )
+    const onEnd = (): void => {
+      if (this.#open.delete(viewer)) this.#follow()
+    }
+    const stream = this.#viewers.open(connection, () => this.#catchUp(viewer), onEnd)
     if (stream === undefined) return undefined
 
     const viewer: Viewer = { stream, sections, behind: new Set(sections), cursor }
@@ -62,7 +60,6 @@ export class Feed {
 
     // The cached overview has a stale `at`, because a new timestamp alone is not treated as a change.
     this.#encoded.delete('overview')
-    stream.write(encodeRetry(RECONNECT_DELAY_MS))
     this.#catchUp(viewer)
     return stream
   }
@@ -105,15 +102,12 @@ export class Feed {
     column: Uint8Array | undefined,
   ): void {
     const { behind, sections, stream } = viewer
-    const key = [...sections].join()
-    let bytes = updates.get(key)
-    if (bytes === undefined) {
+    const bytes = getOrAdd(updates, [...sections].join(), () => {
       const parts = sections.has('timeline') ? events.map((event) => this.#event(event)) : []
       parts.push(...SECTIONS.filter((section) => behind.has(section)).map((section) => this.#section(section)))
       if (column !== undefined && sections.has('charts')) parts.push(column)
-      bytes = Buffer.concat(parts)
-      updates.set(key, bytes)
-    }
+      return Buffer.concat(parts)
+    })
 
     behind.clear()
     const last = events.at(-1)
@@ -141,21 +135,11 @@ export class Feed {
   }
 
   #section(section: SectionName): Uint8Array {
-    let bytes = this.#encoded.get(section)
-    if (bytes === undefined) {
-      bytes = encodeEvent(section, this.#observatory.section(section))
-      this.#encoded.set(section, bytes)
-    }
-    return bytes
+    return getOrAdd(this.#encoded, section, () => encodeEvent(section, this.#observatory.section(section)))
   }
 
   #event(event: TimelineEvent): Uint8Array {
-    let bytes = this.#events.get(event)
-    if (bytes === undefined) {
-      bytes = encodeEvent('timeline', event, event.cursor)
-      this.#events.set(event, bytes)
-    }
-    return bytes
+    return getOrAdd(this.#events, event, () => encodeEvent('timeline', event, event.cursor))
   }
 }
 
@@ -183,7 +167,6 @@ export function openTail(
   const stream = viewers.open(connection, flush, () => stop?.())
   if (stream === undefined) return undefined
 
-  stream.write(encodeRetry(RECONNECT_DELAY_MS))
   try {
     stop = observatory.tail(pubsub, topic, (message) => {
       held = held === undefined ? message : { ...message, skipped: message.skipped + held.skipped + 1 }
@@ -250,6 +233,7 @@ export class Viewers {
     })
 
     this.#open.set(stream, connection)
+    stream.write(encoder.encode(`retry: ${RECONNECT_DELAY_MS}\n\n`))
     this.#heartbeat ??= this.#clock.after(HEARTBEAT_INTERVAL_MS, () => this.#sendHeartbeats())
     return stream
   }
@@ -323,10 +307,6 @@ export class ViewerStream {
     )
   }
 
-  get ended(): boolean {
-    return this.#ended
-  }
-
   /** Whether the buffer has room. */
   get hasCapacity(): boolean {
     return !this.#ended && (this.#controller?.desiredSize ?? 0) > 0
@@ -375,11 +355,6 @@ const encoder = new TextEncoder()
 export function encodeEvent(event: string | undefined, data: unknown, id?: number): Uint8Array {
   const head = `${id === undefined ? '' : `id: ${id}\n`}${event === undefined ? '' : `event: ${event}\n`}`
   return encoder.encode(`${head}data: ${JSON.stringify(data)}\n\n`)
-}
-
-/** Encodes the time, in milliseconds, after which a browser reconnects. */
-export function encodeRetry(ms: number): Uint8Array {
-  return encoder.encode(`retry: ${ms}\n\n`)
 }
 
 /** An empty comment, which keeps proxies from closing the connection as idle. */

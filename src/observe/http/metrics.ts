@@ -1,6 +1,7 @@
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
 import type { ActorsReport } from '../../actors/host/report.ts'
 import { addListeners } from '../../base/events.ts'
+import { groupBy } from '../../base/maps.ts'
 import { wallClock } from '../../base/timers.ts'
 import { CALL_RESULTS } from '../../calls/protocol/call-stats.ts'
 import type { Topology } from '../../cluster/topology.ts'
@@ -89,26 +90,16 @@ export class Metrics {
 
   #register({ name, type, help, labels, samples }: MetricRow): void {
     const values = () => (this.#measurement === undefined ? [] : samples(this.#measurement))
-    const options = { name, help, labelNames: labels, registers: [this.#registry] }
-
     // Counters are kept elsewhere, so each scrape sets them to their current total.
-    if (type === 'gauge') {
-      new Gauge({
-        ...options,
-        collect() {
-          this.reset()
-          for (const [of, value] of values()) this.set(of, value)
-        },
-      })
-    } else {
-      new Counter({
-        ...options,
-        collect() {
-          this.reset()
-          for (const [of, value] of values()) this.inc(of, value)
-        },
-      })
+    const collect = (): void => {
+      metric.reset()
+      for (const [of, value] of values()) {
+        if (metric instanceof Gauge) metric.set(of, value)
+        else metric.inc(of, value)
+      }
     }
+    const options = { name, help, labelNames: labels, registers: [this.#registry], collect }
+    const metric: Gauge | Counter = type === 'gauge' ? new Gauge(options) : new Counter(options)
   }
 
   #measure(): Measurement {
@@ -224,7 +215,13 @@ function metricsPerItem<T extends { readonly name: string }>(
   })
 }
 
-/** The node and its links. */
+function* problems({ overview }: Measurement): Iterable<MetricSample> {
+  for (const [kind, all] of groupBy(overview.verdict.problems, ({ kind }) => kind)) {
+    yield [{ kind, level: all[0].level }, all.reduce((sum, { count }) => sum + count, 0)]
+  }
+}
+
+/** The node, its links and its processes. */
 const NODE_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_node_info', 'Name and version of the node; always 1.', ['node', 'version'], ({ overview }) => [
     [{ node: overview.self, version: overview.versions.tsunagi }, 1],
@@ -233,13 +230,7 @@ const NODE_METRICS: readonly MetricRow[] = [
     'tsunagi_problems',
     'Current problems in the whole cluster, as this node sees it.',
     ['kind', 'level'],
-    (from) => {
-      const counts = new Map<string, MetricSample>()
-      for (const { count, kind, level } of from.overview.verdict.problems) {
-        counts.set(kind, [{ kind, level }, (counts.get(kind)?.[1] ?? 0) + count])
-      }
-      return [...counts.values()]
-    },
+    problems,
   ),
   gauge('tsunagi_node_ready', '1 if /ready succeeds, otherwise 0.', [], ({ ready }) => one(ready ? 1 : 0)),
   gauge('tsunagi_connected_nodes', 'Connected nodes.', ['type'], ({ nodes }) => byKey('type', Object.entries(nodes))),
@@ -281,9 +272,6 @@ const NODE_METRICS: readonly MetricRow[] = [
         .toSorted((a, b) => b.expires - a.expires)
         .map(({ subject, of, expires }): MetricSample => [{ subject, of }, expires / 1000]),
   ),
-]
-
-const PROCESS_METRICS: readonly MetricRow[] = [
   gauge('tsunagi_processes', 'Running processes.', [], ({ counts }) => one(counts.processes)),
   gauge('tsunagi_registered_names', 'Registered names.', [], ({ counts }) => one(counts.names)),
   gauge('tsunagi_mailbox_messages', 'Messages waiting in the mailboxes of the first 20,000 processes.', [], (from) =>
@@ -429,7 +417,6 @@ const DASHBOARD_METRICS: readonly MetricRow[] = [
 /** All metrics of a node except the histograms. `docs/reference/metrics.md` lists them. */
 export const METRIC_ROWS: readonly MetricRow[] = [
   ...NODE_METRICS,
-  ...PROCESS_METRICS,
   ...DISCOVERY_METRICS,
   ...PUBSUB_METRICS,
   ...STORE_METRICS,

@@ -1,20 +1,9 @@
+import { isUtf8 } from 'node:buffer'
 import type { Clock } from '../../base/clock.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 
-/** The reason a request was rejected, as used in responses and metrics. */
-export type HttpRefusal =
-  | 'bad_request'
-  | 'foreign_origin'
-  | 'forbidden'
-  | 'method_not_allowed'
-  | 'not_found'
-  | 'too_many_attempts'
-  | 'too_many_viewers'
-  | 'unauthorized'
-  | 'unknown_host'
-
-const STATUS_BY_REFUSAL: Readonly<Record<HttpRefusal, number>> = {
+const STATUS_BY_REFUSAL = {
   bad_request: 400,
   unauthorized: 401,
   forbidden: 403,
@@ -26,8 +15,13 @@ const STATUS_BY_REFUSAL: Readonly<Record<HttpRefusal, number>> = {
   too_many_viewers: 503,
 }
 
+/** The reason a request was rejected, as used in responses and metrics. */
+export type HttpRefusal = keyof typeof STATUS_BY_REFUSAL
+
+type ResponseHeaders = Readonly<Record<string, string>>
+
 /** A JSON response that must not be cached. */
-export function jsonResponse(data: unknown, status = 200, headers: Readonly<Record<string, string>> = {}): Response {
+export function jsonResponse(data: unknown, status = 200, headers: ResponseHeaders = {}): Response {
   return Response.json(data, { status, headers: { 'cache-control': 'no-store', ...headers } })
 }
 
@@ -36,11 +30,7 @@ export function errorResponse(status: number, code: string, message: string, hea
   return jsonResponse({ error: { code, message } }, status, headers)
 }
 
-export function rejectionResponse(
-  code: HttpRefusal,
-  message: string,
-  headers: Readonly<Record<string, string>> = {},
-): Response {
+export function rejectionResponse(code: HttpRefusal, message: string, headers: ResponseHeaders = {}): Response {
   return errorResponse(STATUS_BY_REFUSAL[code], code, message, headers)
 }
 
@@ -62,7 +52,7 @@ const CONTENT_SECURITY_POLICY = [
   "require-trusted-types-for 'script'",
 ].join('; ')
 
-const SECURITY_HEADERS: Readonly<Record<string, string>> = {
+const SECURITY_HEADERS: ResponseHeaders = {
   'content-security-policy': CONTENT_SECURITY_POLICY,
   'cross-origin-opener-policy': 'same-origin',
   'cross-origin-resource-policy': 'same-origin',
@@ -114,40 +104,26 @@ export class RejectionCounter {
 }
 
 /** A redirect to a relative address, which keeps the fragment of the request's address. */
-export function redirect(location: string): Response {
-  return new Response(null, { status: 303, headers: { location, 'cache-control': 'no-store' } })
+export function redirect(location: string, headers: ResponseHeaders = {}): Response {
+  return new Response(null, { status: 303, headers: { location, 'cache-control': 'no-store', ...headers } })
 }
 
 const MAX_BODY_BYTES = 16 * 1024
 
-/** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */
-export async function readBody(request: Request): Promise<string | undefined> {
-  if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY_BYTES) return undefined
-
-  const chunks: Uint8Array[] = []
-  let size = 0
-  const reader = request.body?.getReader()
-  for (;;) {
-    const part = await reader?.read()
-    if (part === undefined || part.done) break
-    size += part.value.byteLength
-    if (size > MAX_BODY_BYTES) {
-      await reader?.cancel()
-      return undefined
-    }
-    chunks.push(part.value)
+/** Reads the request body as a string. Returns an error response if it has another type, is too long, or is not UTF-8. */
+export async function readBody(request: Request, type: string): Promise<string | Response> {
+  if (request.headers.get('content-type')?.split(';')[0]?.trim().toLowerCase() !== type) {
+    return errorResponse(415, 'unsupported_type', `expected ${type}`)
   }
+  const invalid = (): Response => errorResponse(413, 'too_long', 'expected less than 16 KiB of UTF-8')
+  if (Number(request.headers.get('content-length') ?? 0) > MAX_BODY_BYTES) return invalid()
 
-  try {
-    return new TextDecoder('utf-8', { fatal: true }).decode(Buffer.concat(chunks))
-  } catch {
-    return undefined
+  let body = Buffer.alloc(0)
+  for await (const chunk of request.body ?? []) {
+    if (body.length + chunk.byteLength > MAX_BODY_BYTES) return invalid()
+    body = Buffer.concat([body, chunk])
   }
-}
-
-/** Compares a `Content-Type` header without its parameters. */
-export function hasContentType(header: string | null, type: string): boolean {
-  return header?.split(';')[0]?.trim().toLowerCase() === type
+  return isUtf8(body) ? new TextDecoder().decode(body) : invalid()
 }
 
 /**

@@ -4,7 +4,7 @@ import type { RequestListener } from 'node:http'
 import { connect } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import { attachDashboard, DashboardServer } from '../../../src/observe/http/dashboard.ts'
+import { attachDashboard, listen } from '../../../src/observe/http/dashboard.ts'
 import { type MountOptions, resolveMountOptions } from '../../../src/observe/http/dashboard-options.ts'
 import { EventReader, FakeNode, parse, readAll, sendRawRequest, serve, TOKEN } from './support.ts'
 
@@ -251,7 +251,7 @@ describe('the token', () => {
 describe('the server limits', () => {
   it('close connections without a complete request', async () => {
     const node = new FakeNode()
-    const server = { headersTimeout: 40, requestTimeout: 60, checkInterval: 20 }
+    const server = { headersTimeout: 40, requestTimeout: 60, connectionsCheckingInterval: 20 }
     await using dashboard = await node.open({ actions: true }, { server })
     const halves = [
       '',
@@ -274,7 +274,7 @@ describe('the server limits', () => {
       response.on('close', closed.resolve)
       response.end(Buffer.alloc(50_000_000))
     }
-    const server = await DashboardServer.listen({ host: '127.0.0.1', port: 0, viewers: 1 }, listener, {
+    const server = await listen({ host: '127.0.0.1', port: 0, viewers: 1 }, listener, {
       idleTimeout: 50,
     })
     const socket = connect(server.address.port, '127.0.0.1')

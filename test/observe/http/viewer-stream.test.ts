@@ -48,7 +48,7 @@ describe('the stream of a viewer', () => {
     stream.close()
     stream.write(LARGE_CHUNK)
     expect(seen).toMatchObject({ ends: 1, cuts: 1 })
-    expect([stream.ended, stream.hasCapacity]).toEqual([true, false])
+    expect(stream.hasCapacity).toBe(false)
   })
 
   it('ends when its reader cancels', async () => {
