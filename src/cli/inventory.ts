@@ -1,4 +1,4 @@
-import { beamNames } from '../observe/model/beam-node.ts'
+import { BeamClient } from '../observe/model/beam-node.ts'
 import { ObserveRequestError, requestReport } from '../observe/model/report-client.ts'
 import type { PubSubReport, StoreReport } from '../observe/schema/report.ts'
 import type { ReportRequest } from '../observe/schema/requests.ts'
@@ -31,6 +31,6 @@ export async function fetchInventory(cliNode: TsunagiNode, node: string, timeout
     return { names: processes?.names ?? [], pubsubs: pubsubs ?? [], stores: stores ?? [] }
   } catch (error) {
     if (!(error instanceof ObserveRequestError) || error.state !== 'absent') throw error
-    return { names: await beamNames(cliNode, node, options), pubsubs: [], stores: [] }
+    return { names: await new BeamClient(cliNode, node, options).names(), pubsubs: [], stores: [] }
   }
 }

@@ -4,7 +4,7 @@ import { atom, isAtom, print, tuple } from '../erlang/term/index.ts'
 import { isList } from '../erlang/term/term.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import { identifyBeam } from '../observe/model/beam-node.ts'
+import { BeamClient } from '../observe/model/beam-node.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from '../observe/model/report-client.ts'
 import type { Report } from '../observe/schema/report.ts'
 import type { Part } from '../observe/schema/requests.ts'
@@ -37,7 +37,7 @@ export async function nodes(target: string, options: CliNodeOptions): Promise<vo
 
 async function fetchVersions(cliNode: LocalNode, node: string, timeout: number): Promise<Versions> {
   const found = await fetchReport(cliNode, node, [], timeout)
-  return (found?.node ?? (await identifyBeam(cliNode, node, requestOptions(timeout)))).versions
+  return (found?.node ?? (await new BeamClient(cliNode, node, requestOptions(timeout)).identify())).versions
 }
 
 function formatVersions(versions: Versions | null | undefined): string {

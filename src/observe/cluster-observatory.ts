@@ -153,13 +153,13 @@ class ClusterObservatory implements Observatory {
     this.#timeline = new Timeline(now, 1000, (name) => createNameFormatter(this.#model)(name))
     this.#charts = new Charts(now)
     this.#columnAt = internalsOf(node).clock.now()
-    this.#requests = new RequestRouter(this.#model, this.#reporter)
 
     this.#poller = new NodePoller(node, () => this.#now, {
       isRedacted,
       onReport: (known, report) => this.#recordHistory(known, report),
       onPeerChange: (known, peer, isUp) => this.#recordPeerChange(known, peer, isUp),
     })
+    this.#requests = new RequestRouter(this.#model, this.#reporter, this.#poller.options)
 
     this.#reportSelf(ALL_PARTS)
     this.#verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
@@ -204,13 +204,13 @@ class ClusterObservatory implements Observatory {
   }
 
   page<Q extends PageQuery>(query: Q): Promise<PageOf<Q>> {
-    const getPage = (given: PageQuery): Promise<Page<unknown>> => this.#requests.page(given, this.#poller.options)
+    const getPage = (given: PageQuery): Promise<Page<unknown>> => this.#requests.page(given)
     return (this.#isRedacted ? redactPage(query, getPage) : getPage(query)) as Promise<PageOf<Q>>
   }
 
   async act(action: Action, by = 'dashboard'): Promise<ActionResult> {
     if (!this.actions) throw new TsunagiError('ERR_UNSUPPORTED', 'actions are disabled; see the `actions` option')
-    const result = await this.#requests.act(action, by, this.#poller.options)
+    const result = await this.#requests.act(action, by)
     this.#pollSoon()
     return this.#isRedacted ? redactActionResult(result) : result
   }

@@ -71,50 +71,168 @@ const GLEAM_MODULES = [
   'gleam@option',
   'gleam@otp@actor',
   'gleam@erlang@process',
-]
+].map((name) => atom(name))
 
-/**
- * Detects the runtime, versions and operating system of a BEAM node in two or three calls.
- *
- * @throws ObserveRequestError
- */
-export async function identifyBeam(
-  node: LocalNode,
-  name: string,
-  options: ObserveRequestOptions,
-): Promise<BeamIdentity> {
-  const results = await callBatch(node, name, IDENTITY_CALLS, options)
-  const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results
-  const elixir = await elixirVersion(node, name, options)
-  const gleam = elixir === undefined && (await runsGleam(node, name, options))
+/** Limits on the depth of the supervision tree and the number of supervisors that are read. */
+const MAX_TREE_DEPTH = 8
+const MAX_SUPERVISORS = 200
 
-  return {
-    runtime: elixir !== undefined ? 'elixir' : gleam ? 'gleam' : 'erlang',
-    versions: { otp: toText(otp), erts: toText(erts), ...(elixir === undefined ? {} : { elixir }) },
-    startedAt: toStartTime(start, offset, second),
-    os: {
-      host: isTuple(host) ? toText(host[1]) : '',
-      platform: isTuple(type) ? toText(type[1]) : '',
-      release: isTuple(release) ? release.slice(0, 5).map(toCount).join('.') : toText(release),
-      arch: toText(architecture).split('-')[0] ?? '',
-      cpus: toCount(cpus),
-      pid: Number.parseInt(toText(pid), 10) || 0,
-    },
+/** Queries a connected BEAM node by `rpc`. Every method throws {@link ObserveRequestError}. */
+export class BeamClient {
+  readonly #node: LocalNode
+  readonly #name: string
+  readonly #options: ObserveRequestOptions
+
+  /** @param name the BEAM node */
+  constructor(node: LocalNode, name: string, options: ObserveRequestOptions) {
+    this.#node = node
+    this.#name = name
+    this.#options = options
   }
-}
 
-/** Reads the current state of a BEAM node, in one call. @throws ObserveRequestError */
-export async function readBeamState(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<BeamState> {
-  const [visible, hidden, registered, processes, runQueue, memory] = await callBatch(node, name, STATE_CALLS, options)
-  const names = toNames(registered, MAX_SORTED_NAMES)
-  return {
-    visible: toNames(visible, MAX_NODES),
-    hidden: toNames(hidden, MAX_NODES),
-    names: names.sort().slice(0, MAX_NAMES),
-    nameCount: Array.isArray(registered) ? registered.length : 0,
-    processes: toCount(processes),
-    runQueue: toCount(runQueue),
-    memory: Object.fromEntries(toPairs(memory)),
+  /**
+   * Detects the runtime, versions and operating system in two or three calls.
+   */
+  async identify(): Promise<BeamIdentity> {
+    const results = await this.#callBatch(IDENTITY_CALLS)
+    const [otp, erts, start, offset, second, type, release, pid, architecture, cpus, host] = results
+    const elixir = await this.#elixirVersion()
+    const gleam = elixir === undefined && (await this.#runsGleam())
+
+    return {
+      runtime: elixir !== undefined ? 'elixir' : gleam ? 'gleam' : 'erlang',
+      versions: { otp: toText(otp), erts: toText(erts), ...(elixir === undefined ? {} : { elixir }) },
+      startedAt: toStartTime(start, offset, second),
+      os: {
+        host: isTuple(host) ? toText(host[1]) : '',
+        platform: isTuple(type) ? toText(type[1]) : '',
+        release: isTuple(release) ? release.slice(0, 5).map(toCount).join('.') : toText(release),
+        arch: toText(architecture).split('-')[0] ?? '',
+        cpus: toCount(cpus),
+        pid: Number.parseInt(toText(pid), 10) || 0,
+      },
+    }
+  }
+
+  /** Reads the current state in one call. */
+  async readState(): Promise<BeamState> {
+    const [visible, hidden, registered, processes, runQueue, memory] = await this.#callBatch(STATE_CALLS)
+    const names = toNames(registered, MAX_SORTED_NAMES)
+    return {
+      visible: toNames(visible, MAX_NODES),
+      hidden: toNames(hidden, MAX_NODES),
+      names: names.sort().slice(0, MAX_NAMES),
+      nameCount: Array.isArray(registered) ? registered.length : 0,
+      processes: toCount(processes),
+      runQueue: toCount(runQueue),
+      memory: Object.fromEntries(toPairs(memory)),
+    }
+  }
+
+  /** The registered names, sorted; at most 20,000. */
+  async names(): Promise<string[]> {
+    const [registered] = await this.#callBatch([['erlang', 'registered']])
+    return toNames(registered, MAX_SORTED_NAMES).sort()
+  }
+
+  /**
+   * Walks each application's supervision tree from the top down, as Erlang's Observer does. If a
+   * supervisor has more than 100 children, they are only counted, because the list could be very long.
+   */
+  async supervisors(): Promise<SupervisorView[]> {
+    // `get_child` crashes an application that is still starting. A lookup by name could find one that has just restarted.
+    const info = await this.#call('application', 'info', [])
+    const running = toTuples(info).find(([key]) => key === atom('running'))?.[1]
+    const masters = toTuples(running)
+      .map(([, master]) => master)
+      .filter(isPid)
+    const tops = (await this.#callEach('application_master', 'get_child', masters)).map((it) =>
+      isTuple(it) ? it[0] : undefined,
+    )
+    const found: SupervisorView[] = []
+    let level = tops.filter(isPid)
+
+    for (let depth = 0; depth < MAX_TREE_DEPTH && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
+      // Only supervisors understand the calls below. Any other process could crash on them.
+      const kinds = await this.#callEach('proc_lib', 'translate_initial_call', level)
+      const pids = level.filter((_pid, at) => isTuple(kinds[at]) && (kinds[at] as Tuple)[0] === atom('supervisor'))
+      const counts = (await this.#callEach('supervisor', 'count_children', pids)).map(
+        (it) => Object.fromEntries(toPairs(it)).specs ?? 0,
+      )
+      const names = await this.#callEach('erlang', 'process_info', pids, atom('registered_name'))
+      const short = pids.filter((_pid, at) => (counts[at] as number) <= REPORT_LIMITS.children)
+      const lists = new Map(
+        (await this.#callEach('supervisor', 'which_children', short)).map((list, at) => [short[at], list]),
+      )
+
+      level = []
+      for (const [at, pid] of pids.entries()) {
+        const list = lists.get(pid)
+        const children = Array.isArray(list) ? list.filter((child) => isTuple(child) && child.length === 4) : []
+        const registered = names[at]
+        found.push({
+          pid: formatPid(pid),
+          name: isTuple(registered) ? toText(registered[1]) : null,
+          strategy: null,
+          restarts: null,
+          maxRestarts: null,
+          maxSeconds: null,
+          // `which_children` returns the most recently started child first.
+          children: children.map((child) => beamChild(child as Tuple)).reverse(),
+          childCount: counts[at] as number,
+        })
+
+        for (const [, child, type] of children as Tuple[])
+          if (type === atom('supervisor') && isPid(child)) level.push(child)
+      }
+    }
+
+    return found.slice(0, MAX_SUPERVISORS)
+  }
+
+  async #elixirVersion(): Promise<string | undefined> {
+    try {
+      return toText(await this.#call('Elixir.System', 'version', []))
+    } catch (error) {
+      if (error instanceof ObserveRequestError && error.state === 'absent') return undefined
+      throw error
+    }
+  }
+
+  /** Modules are loaded on first use, so a Gleam node that has not used any of these yet is reported as Erlang. */
+  async #runsGleam(): Promise<boolean> {
+    return (await this.#callEach('erlang', 'module_loaded', GLEAM_MODULES)).includes(true)
+  }
+
+  /** Calls a function once for each value, in a single `rpc`. */
+  async #callEach(module: string, fn: string, values: readonly Term[], ...more: Term[]): Promise<readonly Term[]> {
+    return values.length === 0 ? [] : await this.#callBatch(values.map((value) => [module, fn, value, ...more]))
+  }
+
+  /**
+   * Calls several functions with a single `rpc`: `lists:zipwith3(fun erlang:apply/3, Modules, Functions, Arguments)`. The
+   * node needs no additional modules for this.
+   */
+  async #callBatch(calls: readonly RemoteCall[]): Promise<readonly Term[]> {
+    const apply = new ExternalFun(atom('erlang'), atom('apply'), 3)
+    const modules = calls.map(([module]) => atom(module))
+    const functions = calls.map(([, fn]) => atom(fn))
+    const args = calls.map(([, , ...rest]) => rest)
+    const results = await this.#call('lists', 'zipwith3', [apply, modules, functions, args])
+    if (Array.isArray(results) && results.length === calls.length) return results
+    throw new ObserveRequestError('invalid', 'its response is malformed')
+  }
+
+  async #call(module: string, fn: string, args: readonly Term[]): Promise<Term> {
+    const [node, name] = [this.#node, this.#name]
+    if (!internalsOf(node).isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
+    try {
+      const terms = { binaries: 'auto', maps: 'map' } as const
+      return await asInternalCall(() => node.rpc(name, module, fn, args, { ...this.#options, terms }))
+    } catch (error) {
+      const isMissing = error instanceof RpcError && error.code === 'ERR_RPC_UNDEF'
+      throw isMissing ? new ObserveRequestError('absent', `it has no ${module}:${fn}`) : toRequestError(error)
+    }
   }
 }
 
@@ -177,92 +295,6 @@ function beamLink(from: string, to: string, nodeType: 'visible' | 'hidden'): Lin
   }
 }
 
-/** The registered names of a BEAM node, sorted; at most 20,000. @throws ObserveRequestError */
-export async function beamNames(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<string[]> {
-  const [registered] = await callBatch(node, name, [['erlang', 'registered']], options)
-  return toNames(registered, MAX_SORTED_NAMES).sort()
-}
-
-/** Limits on the depth of the supervision tree and the number of supervisors that are read. */
-const MAX_TREE_DEPTH = 8
-const MAX_SUPERVISORS = 200
-
-/**
- * Walks each application's supervision tree on a BEAM node from the top down, as Erlang's Observer does. If a
- * supervisor has more than 100 children, they are only counted, because the list could be very long.
- *
- * @throws ObserveRequestError
- */
-export async function beamSupervisors(
-  node: LocalNode,
-  name: string,
-  options: ObserveRequestOptions,
-): Promise<SupervisorView[]> {
-  const callForEach = async (
-    module: string,
-    fn: string,
-    values: readonly Term[],
-    ...more: Term[]
-  ): Promise<readonly Term[]> => {
-    if (values.length === 0) return []
-    return await callBatch(
-      node,
-      name,
-      values.map((value): RemoteCall => [module, fn, value, ...more]),
-      options,
-    )
-  }
-
-  // `get_child` crashes an application that is still starting. A lookup by name could find one that has just restarted.
-  const info = await call(node, name, 'application', 'info', [], options)
-  const running = toTuples(info).find(([key]) => key === atom('running'))?.[1]
-  const masters = toTuples(running)
-    .map(([, master]) => master)
-    .filter(isPid)
-  const tops = (await callForEach('application_master', 'get_child', masters)).map((it) =>
-    isTuple(it) ? it[0] : undefined,
-  )
-  const found: SupervisorView[] = []
-  let level = tops.filter(isPid)
-
-  for (let depth = 0; depth < MAX_TREE_DEPTH && level.length > 0 && found.length < MAX_SUPERVISORS; depth++) {
-    // Only supervisors understand the calls below. Any other process could crash on them.
-    const kinds = await callForEach('proc_lib', 'translate_initial_call', level)
-    const pids = level.filter((_pid, at) => isTuple(kinds[at]) && (kinds[at] as Tuple)[0] === atom('supervisor'))
-    const counts = (await callForEach('supervisor', 'count_children', pids)).map(
-      (it) => Object.fromEntries(toPairs(it)).specs ?? 0,
-    )
-    const names = await callForEach('erlang', 'process_info', pids, atom('registered_name'))
-    const short = pids.filter((_pid, at) => (counts[at] as number) <= REPORT_LIMITS.children)
-    const lists = new Map(
-      (await callForEach('supervisor', 'which_children', short)).map((list, at) => [short[at], list]),
-    )
-
-    level = []
-    for (const [at, pid] of pids.entries()) {
-      const list = lists.get(pid)
-      const children = Array.isArray(list) ? list.filter((child) => isTuple(child) && child.length === 4) : []
-      const registered = names[at]
-      found.push({
-        pid: formatPid(pid),
-        name: isTuple(registered) ? toText(registered[1]) : null,
-        strategy: null,
-        restarts: null,
-        maxRestarts: null,
-        maxSeconds: null,
-        // `which_children` returns the most recently started child first.
-        children: children.map((child) => beamChild(child as Tuple)).reverse(),
-        childCount: counts[at] as number,
-      })
-
-      for (const [, child, type] of children as Tuple[])
-        if (type === atom('supervisor') && isPid(child)) level.push(child)
-    }
-  }
-
-  return found.slice(0, MAX_SUPERVISORS)
-}
-
 /** `{Id, Child, Type, Modules}`, where `Child` is a pid, `restarting` or `undefined`. */
 function beamChild([id, child, type]: Tuple): SupervisorView['children'][number] {
   return {
@@ -277,62 +309,6 @@ function beamChild([id, child, type]: Tuple): SupervisorView['children'][number]
 
 function isPid(term: Term): term is Pid {
   return term instanceof Pid
-}
-
-/**
- * Calls several functions with a single `rpc`: `lists:zipwith3(fun erlang:apply/3, Modules, Functions, Arguments)`. The
- * node needs no additional modules for this.
- */
-async function callBatch(
-  node: LocalNode,
-  name: string,
-  calls: readonly RemoteCall[],
-  options: ObserveRequestOptions,
-): Promise<readonly Term[]> {
-  const apply = new ExternalFun(atom('erlang'), atom('apply'), 3)
-  const modules = calls.map(([module]) => atom(module))
-  const functions = calls.map(([, fn]) => atom(fn))
-  const args = calls.map(([, , ...rest]) => rest)
-  const results = await call(node, name, 'lists', 'zipwith3', [apply, modules, functions, args], options)
-  if (Array.isArray(results) && results.length === calls.length) return results
-  throw new ObserveRequestError('invalid', 'its response is malformed')
-}
-
-async function elixirVersion(
-  node: LocalNode,
-  name: string,
-  options: ObserveRequestOptions,
-): Promise<string | undefined> {
-  try {
-    return toText(await call(node, name, 'Elixir.System', 'version', [], options))
-  } catch (error) {
-    if (error instanceof ObserveRequestError && error.state === 'absent') return undefined
-    throw error
-  }
-}
-
-/** Modules are loaded on first use, so a Gleam node that has not used any of these yet is reported as Erlang. */
-async function runsGleam(node: LocalNode, name: string, options: ObserveRequestOptions): Promise<boolean> {
-  const calls = GLEAM_MODULES.map((module): RemoteCall => ['erlang', 'module_loaded', atom(module)])
-  return (await callBatch(node, name, calls, options)).includes(true)
-}
-
-async function call(
-  node: LocalNode,
-  name: string,
-  module: string,
-  fn: string,
-  args: readonly Term[],
-  options: ObserveRequestOptions,
-): Promise<Term> {
-  if (!internalsOf(node).isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
-  try {
-    const terms = { binaries: 'auto', maps: 'map' } as const
-    return await asInternalCall(() => node.rpc(name, module, fn, args, { ...options, terms }))
-  } catch (error) {
-    const isMissing = error instanceof RpcError && error.code === 'ERR_RPC_UNDEF'
-    throw isMissing ? new ObserveRequestError('absent', `it has no ${module}:${fn}`) : toRequestError(error)
-  }
 }
 
 function toStartTime(start: Term, offset: Term, second: Term): number | null {

@@ -3,8 +3,8 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Report } from '../schema/report.ts'
-import type { Part } from '../schema/requests.ts'
-import { type BeamIdentity, describeBeam, identifyBeam, readBeamState } from './beam-node.ts'
+import { PARTS, type Part } from '../schema/requests.ts'
+import { BeamClient, type BeamIdentity, describeBeam } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import { HIDDEN_DETAILS, redactBeam, redactReport } from './redaction.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
@@ -96,11 +96,8 @@ export class NodePoller {
 
   /** Returns false if the node has no report service, which is the case for BEAM nodes. */
   async #pollReport(known: KnownNode, { parts, watched }: PollOptions): Promise<boolean> {
-    const wanted: Part[] = known.confirmed
-      ? [...parts]
-      : ['samples', 'topologies', 'processes', 'pubsubs', 'stores', 'calls']
     try {
-      const question = { parts: wanted, ...known.reports.lastEvent, watched }
+      const question = { parts: known.confirmed ? parts : PARTS, ...known.reports.lastEvent, watched }
       const askedAt = this.#wallNow()
       const received = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)
@@ -119,11 +116,10 @@ export class NodePoller {
 
   async #pollBeam(known: KnownNode): Promise<void> {
     const { name } = known
-    const identity =
-      (known.confirmed ? this.#identities.get(known) : undefined) ??
-      (await identifyBeam(this.#node, name, this.options))
+    const client = new BeamClient(this.#node, name, this.options)
+    const identity = (known.confirmed ? this.#identities.get(known) : undefined) ?? (await client.identify())
     const before = known.sees
-    const state = await readBeamState(this.#node, name, this.options)
+    const state = await client.readState()
     if (this.#closing.signal.aborted || known.state !== 'connected') return
     this.#identities.set(known, identity)
     const description = describeBeam(name, identity, state)

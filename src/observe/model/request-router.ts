@@ -11,17 +11,7 @@ import { dismiss } from '../report/report-service.ts'
 import type { Reporter } from '../report/reporter.ts'
 import { getPage, namePage, runAction } from '../report/request-handler.ts'
 import type { Hit } from '../report/store-pages.ts'
-import type {
-  Action,
-  ActionResult,
-  ActorView,
-  Page,
-  PageOf,
-  PageQuery,
-  SearchHit,
-  SupervisorView,
-  TailMessage,
-} from '../schema/observatory.ts'
+import type { Action, ActionResult, ActorView, Page, PageQuery, SearchHit, TailMessage } from '../schema/observatory.ts'
 import {
   type ActionRequest,
   actionResultFields,
@@ -31,7 +21,7 @@ import {
 } from '../schema/requests.ts'
 import { fields, truncate } from '../schema/shape.ts'
 import type { TopicView } from '../schema/view.ts'
-import { beamNames, beamSupervisors } from './beam-node.ts'
+import { BeamClient } from './beam-node.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import type { KnownNode } from './known-node.ts'
 import { collectPages, mergeHits, mergeTopicPages } from './merged-pages.ts'
@@ -57,30 +47,31 @@ const MAX_MESSAGE_LENGTH = 2000
 export class RequestRouter {
   readonly #model: ClusterModel
   readonly #reporter: Reporter
+  readonly #options: ObserveRequestOptions
   readonly #tails = new Set<() => void>()
 
-  constructor(model: ClusterModel, reporter: Reporter) {
+  constructor(model: ClusterModel, reporter: Reporter, options: ObserveRequestOptions) {
     this.#model = model
     this.#reporter = reporter
+    this.#options = options
   }
 
   /** See `Observatory.page`. */
-  async page<Q extends PageQuery>(query: Q, options: ObserveRequestOptions): Promise<PageOf<Q>> {
+  async page(query: PageQuery): Promise<Page<unknown>> {
     const request = checkQuery(query)
-    if (query.list === 'search') return (await this.#search(request, options)) as PageOf<Q>
-    if (query.list === 'actors') return (await this.#findActor(request, options)) as PageOf<Q>
-    if (query.list === 'topics' && query.node === undefined)
-      return (await this.#allTopics(request, options)) as PageOf<Q>
+    if (query.list === 'search') return await this.#search(request)
+    if (query.list === 'actors') return await this.#findActor(request)
+    if (query.list === 'topics' && query.node === undefined) return await this.#allTopics(request)
     const target = this.#findTarget(query)
     try {
-      return (await this.#pageOn(target, request, options)) as PageOf<Q>
+      return await this.#pageOn(target, request)
     } catch (error) {
       throw toPublicError(error, target.name)
     }
   }
 
   /** See `Observatory.act`. */
-  async act(action: Action, by: string, options: ObserveRequestOptions): Promise<ActionResult> {
+  async act(action: Action, by: string): Promise<ActionResult> {
     const { journal, node } = this.#reporter
     if (action?.action === 'dismiss') return this.#dismiss(action, by)
 
@@ -89,7 +80,7 @@ export class RequestRouter {
     if (name === node.name) return runAction(this.#reporter, request)
 
     try {
-      const answer = await sendRequest(node, name, 'act', request, { ...options, timeout: ACTION_TIMEOUT_MS })
+      const answer = await sendRequest(node, name, 'act', request, { ...this.#options, timeout: ACTION_TIMEOUT_MS })
       const result = parseResponse(answer, fields(actionResultFields))
       const text = `${by}: ${request.action} ${request.peer ?? request.topology ?? ''} on ${name}`
       journal.add({ kind: 'action', severity: 'info', peer: request.peer, text, reason: result.text })
@@ -171,63 +162,53 @@ export class RequestRouter {
     throw new TsunagiError('ERR_NOT_FOUND', `no node reports a store named ${name}`)
   }
 
-  #findActor(request: PageRequest, options: ObserveRequestOptions): Promise<Page<ActorView>> {
-    const isHost = ({ reports }: KnownNode): boolean =>
-      reports.actors.classes.some(({ name }) => name === request.class)
+  #findActor(request: PageRequest): Promise<Page<ActorView>> {
+    const isHost = ({ reports }: KnownNode): boolean => reports.actors.classes.some((it) => it.name === request.class)
     const hosts = this.#model.reporting().filter(isHost)
     if (hosts.length === 0) throw new TsunagiError('ERR_NOT_FOUND', `no node hosts the actor class ${request.class}`)
 
-    return findActor(
-      new Map(hosts.map((host) => [host.name, this.#pageOn(host, request, options) as Promise<Page<ActorView>>])),
-    )
+    return findActor(new Map(hosts.map((it) => [it.name, this.#pageOn(it, request) as Promise<Page<ActorView>>])))
   }
 
-  async #search(request: PageRequest, options: ObserveRequestOptions): Promise<Page<SearchHit>> {
+  async #search(request: PageRequest): Promise<Page<SearchHit>> {
     const nodes = this.#model.sorted().filter(({ name }) => this.#model.isUp(name) && !isCliNode(name))
-    const answers = await collectPages(new Map(nodes.map((it) => [it.name, this.#searchOn(it, request, options)])))
+    const answers = await collectPages(new Map(nodes.map((it) => [it.name, this.#searchOn(it, request)])))
     return mergeHits(answers, request.filter ?? '', request.limit ?? 100)
   }
 
-  async #searchOn(known: KnownNode, request: PageRequest, options: ObserveRequestOptions): Promise<Page<SearchHit>> {
+  async #searchOn(known: KnownNode, request: PageRequest): Promise<Page<SearchHit>> {
     const { isBeam, name: node } = known
-    const page = await this.#pageOn(known, isBeam ? { ...request, list: 'names' } : request, options)
+    const page = await this.#pageOn(known, isBeam ? { ...request, list: 'names' } : request)
     const toHit = (item: unknown): SearchHit =>
       isBeam ? { node, kind: 'process', name: item as string, of: null, host: null } : { node, ...(item as Hit) }
     return { ...page, items: page.items.map(toHit) }
   }
 
-  async #allTopics(request: PageRequest, options: ObserveRequestOptions): Promise<Page<TopicView>> {
+  async #allTopics(request: PageRequest): Promise<Page<TopicView>> {
     const has = ({ reports }: KnownNode): boolean => reports.pubsubs.some(({ name }) => name === request.pubsub)
     const nodes = this.#model.reporting().filter(has)
     if (nodes.length === 0) throw new TsunagiError('ERR_NOT_FOUND', `no node reports a pub/sub named ${request.pubsub}`)
 
     // A topic's sum needs its subscribers on every node, even where it is not among the first.
-    const ask = (node: KnownNode) => this.#pageOn(node, { ...request, limit: 500 }, options) as Promise<Page<TopicView>>
+    const ask = (node: KnownNode) => this.#pageOn(node, { ...request, limit: 500 }) as Promise<Page<TopicView>>
     const answers = await collectPages(new Map(nodes.map((node) => [node.name, ask(node)])))
     return mergeTopicPages(answers, request.order, request.limit ?? 100)
   }
 
   /** @throws ObserveRequestError */
-  async #pageOn(known: KnownNode, request: PageRequest, options: ObserveRequestOptions): Promise<Page<unknown>> {
+  async #pageOn(known: KnownNode, request: PageRequest): Promise<Page<unknown>> {
     const { node, times } = this.#reporter
     if (known.isSelf) return getPage(node, request, times)
-    if (known.isBeam) return this.#beamPage(known, request, options)
-    return requestPage(node, known.name, request, options, known.correction)
-  }
+    if (!known.isBeam) return requestPage(node, known.name, request, this.#options, known.correction)
 
-  async #beamPage(
-    { name }: KnownNode,
-    request: PageRequest,
-    options: ObserveRequestOptions,
-  ): Promise<Page<string | SupervisorView>> {
-    if (request.list === 'supervisors') {
-      const items = await beamSupervisors(this.#reporter.node, name, options)
-      return { items, total: items.length, more: false }
+    const client = new BeamClient(node, known.name, this.#options)
+    if (request.list === 'names') return namePage(await client.names(), request)
+    if (request.list !== 'supervisors') {
+      const text = `${known.name} is a BEAM node, which lists only names and supervisors`
+      throw new TsunagiError('ERR_OBSERVE_REFUSED', text)
     }
-    if (request.list !== 'names') {
-      throw new TsunagiError('ERR_OBSERVE_REFUSED', `${name} is a BEAM node, which lists only names and supervisors`)
-    }
-    return namePage(await beamNames(this.#reporter.node, name, options), request)
+    const items = await client.supervisors()
+    return { items, total: items.length, more: false }
   }
 }
 

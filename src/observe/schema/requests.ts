@@ -5,7 +5,7 @@ import { choice, count, fields, flag, list, maybe, number, type Shaped, text } f
 export const MAX_REQUEST_LENGTH = 4 * 1024
 
 /** The optional parts of a report. */
-const PARTS = ['topologies', 'processes', 'pubsubs', 'stores', 'samples', 'calls'] as const
+export const PARTS = ['topologies', 'processes', 'pubsubs', 'stores', 'samples', 'calls'] as const
 export type Part = (typeof PARTS)[number]
 
 /** A request for a report. */
