@@ -1,5 +1,5 @@
 import { groupBy } from '../../base/maps.ts'
-import { compareNames, isCliNode, splitNodeName } from '../../base/node-name.ts'
+import { compareNames, hostOf, isCliNode } from '../../base/node-name.ts'
 import { DEPLOY_GRACE_MS } from '../../erlang/peers/node-reports.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
 import { inferIsRunning } from '../report/absences.ts'
@@ -91,15 +91,8 @@ function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFo
         if (now - since < RESTART_GRACE_MS && departures.get(member)?.reason !== 'dismissed') continue
         const reason = `it is a member of store ${name}`
         const advice = 'Start it, or change the members option, before you stop another member.'
-        found.set(member, {
-          kind: 'missing',
-          subject: nameOf(member),
-          nodes: [member],
-          reason,
-          advice,
-          since,
-          noted: true,
-        })
+        const base = { subject: nameOf(member), nodes: [member], since, noted: true }
+        found.set(member, { ...base, kind: 'missing', reason, advice })
       }
     }
   }
@@ -177,16 +170,13 @@ function classifyUnreachableNodes(
   nameOf: NodeNameFormatter,
 ): Finding[] {
   const names = new Set(all.map(({ node }) => node))
-  const hostOf = (node: string): string => splitNodeName(node)?.host ?? node
   const here = liveMembers(model).filter((node) => !names.has(node.name) && (node.isSelf || node.sees !== undefined))
   const reachable = new Set([model.self, ...here].map(({ name }) => hostOf(name)))
   const onUnreachableHosts = all.filter(({ node }) => !reachable.has(hostOf(node)))
 
-  const split = onUnreachableHosts.filter((one) => {
-    return onUnreachableHosts.some(
-      (other) => other !== one && Math.abs((one.since ?? 0) - (other.since ?? 0)) < CORRELATION_WINDOW_MS,
-    )
-  })
+  const coincide = (a: Unreachable, b: Unreachable): boolean =>
+    a !== b && Math.abs((a.since ?? 0) - (b.since ?? 0)) < CORRELATION_WINDOW_MS
+  const split = onUnreachableHosts.filter((one) => onUnreachableHosts.some((other) => coincide(one, other)))
 
   const single = all.filter((one) => !split.includes(one))
   const found = single.map(({ isConnected, node, since }): Finding => {
@@ -207,18 +197,8 @@ function classifyUnreachableNodes(
   const times = [...split, ...(isDivided ? silence.cuts : [])].flatMap(({ since }) => since ?? [])
   const since = times.length === 0 ? undefined : times.reduce((a, b) => Math.min(a, b))
   const noted = split.some(({ isConnected }) => !isConnected)
-  return [
-    {
-      kind: 'split',
-      subject: '',
-      reason: parts.join(' | '),
-      nodes,
-      since,
-      noted,
-      ...(isDivided && { dismissible: lost }),
-    },
-    ...found,
-  ]
+  const finding: Finding = { kind: 'split', subject: '', reason: parts.join(' | '), nodes, since, noted }
+  return [isDivided ? { ...finding, dismissible: lost } : finding, ...found]
 }
 
 /** Reports the silent links between nodes that answer. A link that only one end finds silent must persist to count. */
@@ -245,14 +225,8 @@ function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, n
       return error == null ? [] : [toProblemReason(error.reason, pair.to, pair.from)]
     })
 
-    return {
-      ...cutFinding(both, nameOf),
-      reason: errors[0] ?? null,
-      since: Math.min(
-        ...both.map((pair) => Math.min(pair.since, disconnectedSince(pair.from, pair.to, model) ?? pair.since)),
-      ),
-      noted: true,
-    }
+    const times = both.flatMap(({ from, since, to }) => [since, disconnectedSince(from, to, model) ?? since])
+    return { ...cutFinding(both, nameOf), reason: errors[0] ?? null, since: Math.min(...times), noted: true }
   })
 }
 

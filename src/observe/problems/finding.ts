@@ -34,7 +34,7 @@ export interface Finding extends Pick<ConditionDefinition, 'cause' | 'symptomOf'
   /** The connections involved. Default: none. */
   readonly links?: Problem['links']
   /** Overrides for the default advice and command of the problem's kind. */
-  readonly advice?: string
+  readonly advice?: string | undefined
   readonly command?: string | null
   readonly clears?: string
   /** The names by which the problem can be dismissed. Default: its nodes, if problems of its kind are dismissible. */

@@ -1,6 +1,7 @@
 import { conditionDefinition, DATA_LOSS_TTL_MS } from '../../base/condition-kinds.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import type { ClusterModel } from '../model/cluster-model.ts'
+import type { KnownNode } from '../model/known-node.ts'
 import { interleaveKinds } from '../report/page-order.ts'
 import type { Notice, ProblemKind } from '../schema/view.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
@@ -20,11 +21,9 @@ export function findRaisedConditions(
   const unavailable = new Set(absent.flatMap(({ kind, nodes }) => (UNAVAILABLE.has(kind) ? nodes : [])))
   const found = new Map<string, Finding>()
 
-  for (const node of model.nodes) {
-    if (!isCurrent(node) || isCliNode(node.name)) continue
-
-    for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.reports.vitals
-      ?.conditions ?? []) {
+  for (const node of currentMembers(model)) {
+    const { conditions = [] } = node.reports.vitals ?? {}
+    for (const { about, advice, kind, level, message, peer, reason, since, subject } of conditions) {
       if (peer !== null && unavailable.has(peer)) continue
 
       const item = `${kind} ${subject}`
@@ -53,22 +52,21 @@ export function findRaisedConditions(
   return [...found.values()]
 }
 
+/** The nodes whose reports are up to date. The health of a CLI node is not a cluster problem. */
+function currentMembers(model: ClusterModel): KnownNode[] {
+  return [...model.nodes].filter((node) => isCurrent(node) && !isCliNode(node.name))
+}
+
 function describeDataLoss(kind: string, since: number): Partial<Finding> {
+  const command = `tsunagi status --dismiss ${kind}`
   const clears = 'when it is dismissed, or after ten minutes'
-  return {
-    dismissible: [kind],
-    command: `tsunagi status --dismiss ${kind}`,
-    clears,
-    clearsAt: since + DATA_LOSS_TTL_MS,
-  }
+  return { dismissible: [kind], command, clears, clearsAt: since + DATA_LOSS_TTL_MS }
 }
 
 /** Finds the notices that nodes have raised. Each is listed once, and the kinds alternate, so that a limit hides no kind. */
 export function findNotices(model: ClusterModel): Notice[] {
   const found = new Map<string, Notice & { readonly kind: string }>()
-  for (const node of model.nodes) {
-    if (!isCurrent(node) || isCliNode(node.name)) continue
-
+  for (const node of currentMembers(model)) {
     for (const { advice, kind, message, reason, since, subject } of node.reports.vitals?.notices ?? []) {
       const id = `${kind} ${subject}`
       const known = found.get(id)

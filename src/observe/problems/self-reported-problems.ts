@@ -46,7 +46,12 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
     yield on('mailbox', process, reason, node.reports.conditionStart(`mailbox ${process}`))
   }
 
-  yield* eventLoopProblems(node, nameOf)
+  const blocking = node.reports.vitals?.blocking
+  if (blocking?.since != null) {
+    const { longestMs, share, since } = blocking
+    const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
+    yield { ...nodeFinding(node, 'slow', nameOf, reason), since, noted: true }
+  }
 
   for (const topology of topologies) {
     const [reason] = topology.errors
@@ -57,14 +62,6 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
   }
 }
 
-function* eventLoopProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const blocking = node.reports.vitals?.blocking
-  if (blocking === undefined || blocking.since === null) return
-  const { longestMs, share, since } = blocking
-  const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
-  yield { ...nodeFinding(node, 'slow', nameOf, reason), since, noted: true }
-}
-
 /** The longest time that a recent ping may have waited for a node's event loop. */
 function longestLoopDelayMs(node: KnownNode | undefined): number {
   return Math.max(node?.facts.eventLoop?.max ?? 0, node?.reports.vitals?.blocking.longestMs ?? 0)
@@ -72,12 +69,15 @@ function longestLoopDelayMs(node: KnownNode | undefined): number {
 
 /** Formats a failure, such as `"no database", 4 crashes in 2 s`. */
 function formatCrashes({ crashes, firstAt, lastAt, reason }: FailureReport): string {
-  return `"${reason.replace(/^Error: /, '')}", ${formatOccurrences(crashes, 'crash', firstAt, lastAt)}`
+  return `"${reason.replace(/^Error: /, '')}", ${formatCrashCount(crashes, firstAt, lastAt)}`
 }
 
-function formatOccurrences(times: number, what: string, firstAt: number, lastAt: number): string {
-  const seconds = Math.max(1, Math.round((lastAt - firstAt) / 1000))
-  return times === 1 ? `1 ${what}` : `${times} ${what}es in ${seconds} s`
+function formatCrashCount(times: number, firstAt: number, lastAt: number): string {
+  return times === 1 ? '1 crash' : `${times} crashes in ${formatSpan(firstAt, lastAt)}`
+}
+
+function formatSpan(firstAt: number, lastAt: number): string {
+  return `${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s`
 }
 
 function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFormatter): Iterable<Finding> {
@@ -111,14 +111,9 @@ function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: N
     const overdueAt = renewalOverdueAt({ expires, validFrom: validFrom ?? Number.NEGATIVE_INFINITY })
     const since = Math.max(overdueAt, expires - CERTIFICATE_WARNING_MS)
     if (of !== 'own' || now <= since) continue
-    const certificate = {
-      subject: `${subject} of ${nameOf(name)}`.trim(),
-      nodes: [name],
-      item: subject,
-      reason: formatDay(expires),
-    }
-    if (expires < now) yield { ...certificate, kind: 'expired', since: expires, noted: true }
-    else yield { ...certificate, kind: 'expiring', since, noted: true }
+    const shown = `${subject} of ${nameOf(name)}`.trim()
+    const found = { subject: shown, nodes: [name], item: subject, reason: formatDay(expires), noted: true }
+    yield expires < now ? { ...found, kind: 'expired', since: expires } : { ...found, kind: 'expiring', since }
   }
 }
 
@@ -127,14 +122,8 @@ function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: N
  * connection is not enough evidence: it dates from the handshake, and the node may have renewed it since.
  */
 function* refusedCertificates(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const refused = new Set<string>()
-  for (const { links } of model.nodes) {
-    for (const { error, state, to } of links) {
-      if (state !== 'connected' && error?.code === 'ERR_CONNECT_TLS_EXPIRED') refused.add(to)
-    }
-  }
-
-  for (const name of refused) {
+  const down = [...model.nodes].flatMap(({ links }) => links.filter(({ state }) => state !== 'connected'))
+  for (const name of new Set(down.flatMap(({ error, to }) => (error?.code === 'ERR_CONNECT_TLS_EXPIRED' ? to : [])))) {
     const node = model.find(name)
     if (node === undefined || isCurrent(node)) continue
     const shown = [...model.nodes].flatMap(({ facts }) => facts.certificates.filter(({ of }) => of === name))
@@ -166,18 +155,9 @@ function* vitalProblems(known: KnownNode, now: number, nameOf: NodeNameFormatter
   for (const shortage of vitals.shortages) yield shortageFinding(shortage, known, at)
   for (const { cause, firstAt, lastAt, messages, pubsub, topic } of vitals.losses) {
     const where = cause === 'slow-subscriber' && topic !== null ? ` of ${JSON.stringify(topic)}` : ''
-    const reason = `${messages.toLocaleString('en')} in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s, ${cause}${where}`
-    const advice = ADVICE_BY_DROP_CAUSE[cause]
-    yield {
-      kind: 'drops',
-      subject: `pub/sub ${pubsub} on ${at}`,
-      reason,
-      nodes: [name],
-      item: pubsub,
-      since: firstAt,
-      noted: true,
-      ...(advice === undefined ? {} : { advice }),
-    }
+    const reason = `${messages.toLocaleString('en')} in ${formatSpan(firstAt, lastAt)}, ${cause}${where}`
+    const base = { subject: `pub/sub ${pubsub} on ${at}`, nodes: [name], item: pubsub, since: firstAt, noted: true }
+    yield { ...base, kind: 'drops', reason, advice: ADVICE_BY_DROP_CAUSE[cause] }
   }
 
   for (const { firstAt, kind, lastAt, node, subject, times, until } of vitals.relapses) {
@@ -186,11 +166,11 @@ function* vitalProblems(known: KnownNode, now: number, nameOf: NodeNameFormatter
     const base = { since: firstAt, noted: true, clearsAt: until }
     if (kind === 'restarts') {
       const shown = subject === node ? nameOf(node) : subject
-      const reason = formatOccurrences(times, 'crash', firstAt, lastAt)
+      const reason = formatCrashCount(times, firstAt, lastAt)
       yield { ...base, kind, subject: shown, reason, nodes: [node], item: subject }
     } else if (kind === 'flaps') {
       const [from, to] = [name, node].sort() as [string, string]
-      const reason = `${times} times in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s`
+      const reason = `${times} times in ${formatSpan(firstAt, lastAt)}`
       const pair = { subject: `${nameOf(from)} and ${nameOf(to)}`, nodes: [from, to], links: [{ from, to }] }
       yield { ...base, ...pair, kind, reason }
     }
@@ -205,38 +185,22 @@ const ADVICE_BY_DROP_CAUSE: Readonly<Record<string, string>> = {
   disconnected: 'The message broker is unreachable.',
 }
 
-function shortageFinding(
-  { full, fullAt, kind, limit, path, since, used }: Shortage,
-  node: KnownNode,
-  at: string,
-): Finding {
+function shortageFinding(shortage: Shortage, node: KnownNode, at: string): Finding {
+  const { full, fullAt, kind, limit, path, since, used } = shortage
   const host = node.facts.os?.host ?? node.name
   const end = fullAt === null ? '' : `, full at ${new Date(fullAt).toTimeString().slice(0, 5)}`
   const base = { since, noted: true, nodes: [node.name] }
   if (kind === 'disk') {
     const reason = `${formatSize(limit - used)} of ${formatSize(limit)} free${full ? '' : end}`
-    return {
-      ...base,
-      kind: full ? 'disk-full' : 'disk',
-      subject: `${path} on ${at}`,
-      reason,
-      item: path,
-      source: diskOf(node, path),
-    }
+    const disk = { subject: `${path} on ${at}`, item: path, source: diskOf(node, path) }
+    return { ...base, ...disk, kind: full ? 'disk-full' : 'disk', reason }
   }
 
   const reason = `${formatSize(used)} of ${formatSize(limit)} used${end}`
   if (kind === 'heap') return { ...base, kind: 'memory', subject: at, reason, item: kind }
 
-  const subject = kind === 'container' ? `the container of ${at}` : `the machine ${host}`
-  return {
-    ...base,
-    kind: 'memory',
-    subject,
-    reason,
-    item: kind === 'container' ? kind : host,
-    advice: LOW_MEMORY_ADVICE,
-  }
+  const [subject, item] = kind === 'container' ? [`the container of ${at}`, kind] : [`the machine ${host}`, host]
+  return { ...base, kind: 'memory', subject, reason, item, advice: LOW_MEMORY_ADVICE }
 }
 
 const LOW_MEMORY_ADVICE =

@@ -60,7 +60,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
         item: directory,
         since: problemStart([{ node, store }]),
         source: diskOf(node, directory),
-        ...(DISK_ADVICE.has(code) && { advice: DISK_ADVICE.get(code) as string }),
+        advice: DISK_ADVICE.get(code),
         cause: 'store-outage',
       }
     } else if (isBlocked(store)) rest.push({ node, store })
@@ -134,7 +134,7 @@ function meshDetails({ node, store }: StoreOnNode, open: readonly StoreOnNode[])
     return { reason, command, advice: advice === undefined ? repair : `${repair} ${advice}` }
   }
 
-  const details = { reason, command, ...(advice && { advice }) }
+  const details = { reason, command, advice }
   const hasLostQuorum = isRecoverable || (store.missing !== null && Boolean(store.voters?.length))
   // The stores that lack the same voters are one problem, and one run of the command recovers them all.
   return hasLostQuorum ? { ...details, isHeadline: true, source: reason } : { ...details, symptomOf: ['absent-node'] }

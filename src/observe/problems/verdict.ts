@@ -63,11 +63,8 @@ export class VerdictWriter {
   write(model: ClusterModel, pairs: readonly OddPair[], now: number): Verdict {
     this.#track(findProblems(model, pairs, now, this.#alarmed), now)
     const confirmed = [...this.#tracked.values()].filter(({ counts }) => counts)
-    this.#alarmed = new Set(
-      confirmed
-        .filter(({ found: { kind } }) => PROBLEM_DEFINITIONS[kind].level === 'alarm')
-        .flatMap(({ found }) => found.nodes),
-    )
+    const alarms = confirmed.filter(({ found }) => PROBLEM_DEFINITIONS[found.kind].level === 'alarm')
+    this.#alarmed = new Set(alarms.flatMap(({ found }) => found.nodes))
 
     const problems = groupProblems(confirmed).slice(0, MAX_PROBLEMS)
     const [worst] = problems
@@ -90,17 +87,9 @@ export class VerdictWriter {
     // Causes are listed before their symptoms, so the first problem is not always the most severe.
     const level = problems.some((it) => it.level === 'alarm') ? 'alarm' : (worst?.level ?? 'good')
     const settled = confirmed.length === this.#tracked.size
-    return {
-      level,
-      text,
-      since,
-      sentence: formatSentence(level, text, since, now),
-      problems,
-      notices: [...findThinMargins(model), ...findNotices(model)]
-        .slice(0, MAX_NOTICES)
-        .sort((a, b) => a.since - b.since),
-      settled,
-    }
+    const notices = [...findThinMargins(model), ...findNotices(model)].slice(0, MAX_NOTICES)
+    notices.sort((a, b) => a.since - b.since)
+    return { level, text, since, sentence: formatSentence(level, text, since, now), problems, notices, settled }
   }
 
   /** Returns the problems that started or were resolved since the last call. */
@@ -119,14 +108,13 @@ export class VerdictWriter {
       const since = tracked.lastAt === now ? earliest(tracked.found.since, found.since) : found.since
       Object.assign(tracked, { found: { ...found, since }, lastAt: now })
       const begin = (found.noted ? found.since : undefined) ?? tracked.firstAt
-      if (tracked.counts || (found.shownAt ?? now) - begin < PROBLEM_DEFINITIONS[found.kind].steady) continue
+      const { steady = 0 } = PROBLEM_DEFINITIONS[found.kind]
+      if (tracked.counts || (found.shownAt ?? now) - begin < steady) continue
       tracked.counts = true
       this.#changes.push({ problem: toProblem([tracked]), at: found.since ?? tracked.firstAt, isOver: false })
     }
 
-    const pending = new Set<string>()
-    for (const { counts, found } of this.#tracked.values())
-      if (!counts) for (const node of found.nodes) pending.add(node)
+    const pending = new Set([...this.#tracked.values()].flatMap(({ counts, found }) => (counts ? [] : found.nodes)))
     for (const [key, tracked] of this.#tracked) {
       const { counts, found, lastAt } = tracked
       if (present.has(key) || (counts && found.noted !== true && now - lastAt < RESOLVE_AFTER_MS)) continue
@@ -190,6 +178,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   const advices = new Set(group.map((it) => it.found.advice ?? advice))
   const { reason, what } = describe(group.map((it) => it.found))
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
+  const sharesCommand = isSingle || found.group !== undefined || found.isHeadline
 
   return {
     id: isSingle ? findingId(found) : groupId(found),
@@ -199,12 +188,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
     what,
     reason,
     advice: found.group === undefined ? (found.advice ?? advice) : [...advices].slice(0, MAX_NAMED_MEMBERS).join(' '),
-    command:
-      isSingle || found.group !== undefined || found.isHeadline
-        ? found.command === undefined
-          ? suggestCommand(found)
-          : found.command
-        : suggestGroupCommand(kind),
+    command: sharesCommand ? suggestCommand(found) : suggestGroupCommand(kind),
     since: Math.min(...group.map((it) => it.found.since ?? it.firstAt)),
     clears: found.clears ?? clears,
     clearsAt: isSingle ? clearsAt : null,
@@ -235,7 +219,8 @@ function describe(findings: readonly Finding[]): Pick<Problem, 'what' | 'reason'
   return { what: many(findings.length), reason: isShared && reason !== null ? `${members} (${reason})` : members }
 }
 
-function suggestCommand({ kind, nodes }: Finding): string | null {
+function suggestCommand({ command: own, kind, nodes }: Finding): string | null {
+  if (own !== undefined) return own
   const { command } = PROBLEM_DEFINITIONS[kind]
   return command !== undefined && nodes.every(isShellSafe) ? command(...nodes) : null
 }

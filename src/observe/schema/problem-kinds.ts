@@ -8,8 +8,8 @@ export interface ProblemDefinition {
   readonly command?: (...nodes: readonly string[]) => string
   /** The condition that resolves the problem, as a clause that starts with "when". */
   readonly clears: string
-  /** How long the problem must persist before it is reported, in milliseconds. */
-  readonly steady: number
+  /** How long the problem must persist before it is reported, in milliseconds. Default 0. */
+  readonly steady?: number
   /** Whether the nodes' journals already record the problem, so that it needs no separate timeline entry. */
   readonly inJournal?: boolean
   readonly dismissible?: boolean
@@ -27,7 +27,6 @@ const ALL = {
     advice:
       'Check the network between the two sides. The nodes reconnect automatically. If the unreachable nodes are gone for good, run `tsunagi status --dismiss NODE` for each.',
     clears: 'when the two sides reconnect',
-    steady: 0,
     dismissible: true,
   },
   lost: {
@@ -48,7 +47,6 @@ const ALL = {
     many: (count) => `${count} disks are full`,
     advice: 'Free up disk space. Stores then recover automatically.',
     clears: 'when disk space is available again',
-    steady: 0,
   },
   'disk-failed': {
     level: 'alarm',
@@ -56,7 +54,6 @@ const ALL = {
     many: (count) => `${count} disks are failing`,
     advice: 'Repair the disk or fix its write permissions. Stores then recover automatically.',
     clears: 'when writes to the disk succeed',
-    steady: 0,
   },
   'split-copy': {
     level: 'alarm',
@@ -64,7 +61,6 @@ const ALL = {
     many: (count) => `${count} copies of stores are split`,
     advice: 'Check the node log.',
     clears: 'when the node stops, or starts without that copy',
-    steady: 0,
   },
   divided: {
     level: 'alarm',
@@ -88,7 +84,6 @@ const ALL = {
     many: (count) => `${count} supervisors gave up`,
     advice: 'Fix the cause, then restart the node or the supervisor.',
     clears: 'when the node restarts or the failure is dismissed',
-    steady: 0,
     dismissible: true,
   },
   cut: {
@@ -116,7 +111,6 @@ const ALL = {
     many: (count) => `${count} certificates have expired`,
     advice: 'Renew it. The node reloads the file automatically.',
     clears: 'when the node has read the new file',
-    steady: 0,
   },
   stalled: {
     level: 'alarm',
@@ -124,7 +118,6 @@ const ALL = {
     many: (count) => `work has stalled in ${count} places`,
     advice: 'Check the node log.',
     clears: 'when the work resumes',
-    steady: 0,
   },
   missing: {
     level: 'warning',
@@ -142,7 +135,6 @@ const ALL = {
     many: (count) => `${count} applications keep crashing`,
     advice: 'It is restarted after each crash. Check its output for the cause.',
     clears: 'when it stays up longer than before',
-    steady: 0,
   },
   crashes: {
     level: 'warning',
@@ -150,7 +142,6 @@ const ALL = {
     many: (count) => `${count} processes keep crashing`,
     advice: 'Its supervisor restarts it each time. The stack traces are in the node log.',
     clears: 'when it has run for a minute',
-    steady: 0,
   },
   memory: {
     level: 'warning',
@@ -166,7 +157,6 @@ const ALL = {
     many: (count) => `${count} disks are almost full`,
     advice: 'Free up disk space before store writes start failing.',
     clears: 'when disk space is available again',
-    steady: 0,
   },
   'at-risk': {
     level: 'warning',
@@ -174,7 +164,6 @@ const ALL = {
     many: (count) => `data or work is at risk in ${count} places`,
     advice: 'Check the node log.',
     clears: 'when its cause is fixed',
-    steady: 0,
   },
   drops: {
     level: 'warning',
@@ -182,7 +171,6 @@ const ALL = {
     many: (count) => `${count} nodes are dropping messages`,
     advice: 'Messages are being sent faster than they can be received.',
     clears: 'when no message has been dropped for ten seconds',
-    steady: 0,
   },
   mailbox: {
     level: 'warning',
@@ -214,7 +202,6 @@ const ALL = {
     many: (count) => `${count} connections keep dropping`,
     advice: 'Both nodes are running, so check the network between them.',
     clears: 'when it stays up longer than before',
-    steady: 0,
   },
   distant: {
     level: 'warning',
@@ -230,7 +217,6 @@ const ALL = {
     many: (count) => `${count} clocks are wrong`,
     advice: 'Values expire too early or too late on that node. Synchronize the clock with NTP.',
     clears: 'when the clock is correct',
-    steady: 0,
   },
   gone: {
     level: 'warning',
@@ -239,7 +225,6 @@ const ALL = {
     advice: 'BEAM nodes do not announce a graceful shutdown. If it was stopped on purpose, dismiss the loss.',
     command: dismissCommand,
     clears: 'when it reconnects, or after ten minutes',
-    steady: 0,
     inJournal: true,
     dismissible: true,
   },
@@ -249,7 +234,6 @@ const ALL = {
     many: (count) => `${count} nodes send invalid reports`,
     advice: 'Check its version.',
     clears: 'when its reports are valid',
-    steady: 0,
   },
   discovery: {
     level: 'warning',
@@ -257,7 +241,6 @@ const ALL = {
     many: (count) => `${count} topologies cannot look up nodes`,
     advice: 'Check the hosts or the service that its strategy queries. Known nodes stay connected.',
     clears: 'when a lookup succeeds',
-    steady: 0,
     inJournal: true,
   },
   expiring: {
@@ -266,7 +249,6 @@ const ALL = {
     many: (count) => `${count} certificates expire soon`,
     advice: 'Renew it. The node reloads the file automatically.',
     clears: 'when the node has read the new file',
-    steady: 0,
     inJournal: true,
   },
 } satisfies Readonly<Record<string, ProblemDefinition>>
