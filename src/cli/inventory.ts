@@ -15,7 +15,7 @@ export interface Inventory {
 /**
  * Fetches a connected node's inventory. For a BEAM node, only the registered process names are available.
  *
- * @throws AskError if the node does not report its inventory
+ * @throws ObserveRequestError if the node does not report its inventory
  */
 export async function fetchInventory(cliNode: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
   const options = { timeout, signal: AbortSignal.timeout(timeout) }

@@ -52,9 +52,7 @@ export class ClusterModel {
 
   /** Returns the nodes that report a connection to the named node. */
   seenBy(name: string): string[] {
-    const names: string[] = []
-    for (const node of this.#nodes.values()) if (node.sees?.has(name) === true) names.push(node.name)
-    return names.sort(compareNames)
+    return [...this.nodes].flatMap((node) => (node.sees?.has(name) ? node.name : [])).sort(compareNames)
   }
 
   /** Whether any node is connected to the named node. */
@@ -158,18 +156,12 @@ const SETTLE_TIME_MS = 2000
  * connection is expected if the node is trying to connect, if the peer reports it, or if both are visible BEAM nodes.
  */
 export class OddPairDetector {
-  readonly #firstSeen = new Map<string, { readonly pair: OddPair; readonly at: number }>()
-  #pairs: readonly OddPair[] = []
-  #isPending = false
-
-  get pairs(): readonly OddPair[] {
-    return this.#pairs
-  }
-
+  /** The disagreements that have lasted long enough to report. */
+  pairs: readonly OddPair[] = []
   /** Whether any disagreement is still too recent to report. */
-  get isPending(): boolean {
-    return this.#isPending
-  }
+  isPending = false
+  /** Every current disagreement. Its `since` is when it was first seen. */
+  #found: ReadonlyMap<string, OddPair> = new Map()
 
   update(model: ClusterModel, now: number): void {
     const found = new Map<string, OddPair>()
@@ -178,24 +170,15 @@ export class OddPairDetector {
       for (const other of findMissingPeers(node, node.sees, model)) {
         if (found.size >= MAX_PAIRS) break
         const kind = model.find(other)?.sees?.has(node.name) === true ? 'asymmetric' : 'missing'
-        found.set(`${node.name} ${other}`, { kind, from: node.name, to: other, since: now })
+        const key = `${node.name} ${other}`
+        found.set(key, { kind, from: node.name, to: other, since: this.#found.get(key)?.since ?? now })
       }
     }
 
-    for (const key of this.#firstSeen.keys()) if (!found.has(key)) this.#firstSeen.delete(key)
-    for (const [key, pair] of found) {
-      const first = this.#firstSeen.get(key)
-      if (first === undefined) this.#firstSeen.set(key, { pair, at: now })
-      else if (first.pair.kind !== pair.kind) {
-        this.#firstSeen.set(key, { pair: { ...pair, since: first.pair.since }, at: first.at })
-      }
-    }
-
-    this.#isPending = [...this.#firstSeen.values()].some(
-      ({ at, pair }) => now - at < SETTLE_TIME_MS && !isCliNode(pair.from),
-    )
-
-    this.#pairs = [...this.#firstSeen.values()].filter((it) => isSettled(it, model, now)).map(({ pair }) => pair)
+    this.#found = found
+    const all = [...found.values()].sort((a, b) => a.since - b.since)
+    this.isPending = all.some(({ from, since }) => now - since < SETTLE_TIME_MS && !isCliNode(from))
+    this.pairs = all.filter((pair) => isSettled(pair, model, now))
   }
 }
 
@@ -226,12 +209,8 @@ function isVisibleBeam(node: KnownNode, model: ClusterModel): boolean {
 }
 
 /** Whether the pair was found long enough ago, and `to` is known to be up from a report made since. */
-function isSettled({ pair, at }: { pair: OddPair; at: number }, model: ClusterModel, now: number): boolean {
-  if (now - at < SETTLE_TIME_MS) return false
-  const to = model.find(pair.to)
-  if (to?.isSelf === true || (to?.sees !== undefined && to.answeredAt > at)) return true
-  return model.seenBy(pair.to).some((name) => {
-    const witness = model.find(name)
-    return witness !== undefined && (witness.isSelf || witness.answeredAt > at)
-  })
+function isSettled({ since, to }: OddPair, model: ClusterModel, now: number): boolean {
+  const isWitness = ({ answeredAt, isSelf, name, sees }: KnownNode): boolean =>
+    (isSelf || (sees !== undefined && answeredAt > since)) && (name === to || sees?.has(to) === true)
+  return now - since >= SETTLE_TIME_MS && [...model.nodes].some(isWitness)
 }

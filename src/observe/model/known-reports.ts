@@ -127,14 +127,12 @@ export class KnownReports {
   #toFacts({ links, node, vitals }: Report): NodeFacts {
     const { actions, creation, listening, loopDelay, memory, os, processes, servesEpmd, versions, visible } = node
     const { rss: total, ...heap } = memory
-    const own = node.certificates.map(
-      ({ subject, validFrom, expires }): CertificateView => ({ subject, validFrom, expires, of: 'own' }),
-    )
-    const presented = links.slice(0, 100).flatMap(({ tls, to }): CertificateView[] => {
-      return tls?.subject == null || tls.expires === null
-        ? []
-        : [{ subject: tls.subject, expires: tls.expires, of: to }]
-    })
+    const own = node.certificates.map(({ use: _, ...it }): CertificateView => ({ ...it, of: 'own' }))
+    const presented = links
+      .slice(0, 100)
+      .flatMap(({ tls, to }): CertificateView[] =>
+        tls?.subject == null || tls.expires === null ? [] : [{ subject: tls.subject, expires: tls.expires, of: to }],
+      )
 
     return {
       runtime: 'typescript',

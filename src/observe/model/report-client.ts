@@ -23,16 +23,13 @@ const MAX_GAPS = 50
 
 /** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
 export class ObserveRequestError extends Error {
+  override readonly name = 'ObserveRequestError'
   /** `absent`: the node has no report service, or no such function. Otherwise see {@link NodeAnswer}. */
   readonly state: Exclude<NodeAnswer['state'], 'answers' | 'waiting'> | 'absent'
 
   constructor(state: ObserveRequestError['state'], message: string) {
     super(message)
     this.state = state
-  }
-
-  static {
-    ObserveRequestError.prototype.name = 'AskError'
   }
 }
 
@@ -66,9 +63,7 @@ export async function sendRequest(
     throw toRequestError(error)
   }
 
-  if (!isTuple(reply) || reply.length !== 2) throw new ObserveRequestError('invalid', 'its response is malformed')
-
-  const [status, answer] = reply
+  const [status, answer] = isTuple(reply) && reply.length === 2 ? reply : []
   if (status === atom('error')) throw errorFromReply(answer)
   if (status !== atom('ok') || typeof answer !== 'string')
     throw new ObserveRequestError('invalid', 'its response is malformed')
@@ -110,11 +105,8 @@ export async function requestPage<List extends PageRequest['list']>(
 ): Promise<Page<Shaped<(typeof LISTS)[List]>>> {
   const answer = await sendRequest(node, name, 'page', request, options)
   const items = list(500, LISTS[request.list] as ReportShape<Shaped<(typeof LISTS)[List]>>)
-  return parseResponse(
-    answer,
-    fields({ items, total: maybe(count), more: flag, gaps: maybe(list(MAX_GAPS, reason)) }),
-    ahead,
-  )
+  const page = fields({ items, total: maybe(count), more: flag, gaps: maybe(list(MAX_GAPS, reason)) })
+  return parseResponse(answer, page, ahead)
 }
 
 /**
@@ -140,17 +132,18 @@ export function parseResponse<T>(answer: unknown, shape: ReportShape<T>, ahead?:
   }
 }
 
+/** What the reasons of a report service's refusals mean. */
+const REFUSALS: ReadonlyMap<Term, string> = new Map([
+  [atom('refused'), 'it does not allow actions from other nodes'],
+  [atom('badarg'), 'it answered badarg, so its release may be too old for this request'],
+  [atom('version'), 'it uses a different version of the report format'],
+])
+
 function errorFromReply(reason: Term): ObserveRequestError {
-  if (reason === atom('refused'))
-    return new ObserveRequestError('refused', 'it does not allow actions from other nodes')
-  if (reason === atom('badarg'))
-    return new ObserveRequestError('refused', 'it answered badarg, so its release may be too old for this request')
   if (reason === atom('busy')) return new ObserveRequestError('late', 'it received too many requests')
-  if (reason === atom('version'))
-    return new ObserveRequestError('refused', 'it uses a different version of the report format')
   const [tag, text] = isTuple(reason) && reason.length === 2 ? (reason as unknown as [Term, Term]) : []
   if (tag === atom('failed') && typeof text === 'string') return new ObserveRequestError('refused', truncate(text, 300))
-  return new ObserveRequestError('refused', `it answered ${truncate(print(reason), 100)}`)
+  return new ObserveRequestError('refused', REFUSALS.get(reason) ?? `it answered ${truncate(print(reason), 100)}`)
 }
 
 /** Converts the error from a failed call or `rpc`. */

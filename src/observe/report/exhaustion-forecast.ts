@@ -39,15 +39,8 @@ export class ExhaustionForecast {
   /** Extrapolates linearly. The current window is excluded because it may not contain a garbage collection yet. */
   #forecast(limit: number): number | undefined {
     const completed = this.#windows.slice(0, -1)
-    const [first] = completed
-    const last = completed.at(-1)
-    if (
-      first === undefined ||
-      last === undefined ||
-      completed.length < WINDOW_COUNT - 1 ||
-      last.used < MIN_USAGE_RATIO * limit
-    )
-      return
+    const [first, last] = [completed[0], completed[WINDOW_COUNT - 2]]
+    if (first === undefined || last === undefined || last.used < MIN_USAGE_RATIO * limit) return undefined
 
     const isGrowing = completed.every(({ used }, i) => i === 0 || used > (completed[i - 1] as Window).used)
     if (!isGrowing) return undefined

@@ -1,9 +1,10 @@
 import { errorMessage } from '../../base/errors.ts'
 import { addListeners, Callbacks } from '../../base/events.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { TopologyEvents } from '../../cluster/topology-reports.ts'
-import type { ConnectError } from '../../erlang/link/errors.ts'
 import type { LocalNodeEvents } from '../../erlang/peers/node-reports.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
@@ -57,23 +58,13 @@ export class Journal {
     this.#capacity = capacity
   }
 
-  /** Increases with each new or changed event. */
-  get revision(): number {
-    return this.#revision
-  }
-
   /** Adds an entry. Entries about CLI nodes are ignored: running the CLI every minute would evict all other events. */
   add({ kind, severity, text, reason = null, peer = null }: JournalEntry): void {
     if (peer !== null && isCliNode(peer)) return
 
     const at = this.#wallClock()
-    const details = {
-      kind,
-      severity,
-      peer,
-      text: truncate(text, 300),
-      reason: reason === null ? null : truncateReason(reason),
-    }
+    const shortReason = reason === null ? null : truncateReason(reason)
+    const details = { kind, severity, peer, text: truncate(text, 300), reason: shortReason }
     const key = JSON.stringify([kind, peer, details.text, details.reason])
     const before = this.#last.get(key)
     const window = kind === 'node-up' || kind === 'node-down' ? CONNECTION_MERGE_WINDOW_MS : MERGE_WINDOW_MS
@@ -96,9 +87,7 @@ export class Journal {
 
   /** The last `limit` events that are new or have changed since a revision, ordered by revision. */
   since(revision: number, limit: number): EventReport[] {
-    const later: EventReport[] = []
-    for (const { event } of this.#events.values()) if (event.revision > revision) later.push(event)
-    return later.slice(-limit)
+    return [...this.#events.values()].flatMap(({ event }) => (event.revision > revision ? event : [])).slice(-limit)
   }
 
   /** Calls the listener after each entry, until the returned function is called. */
@@ -143,7 +132,9 @@ export class JournalWriter {
       'connect-failed': (peer, error) => {
         if (internalsOf(node).clusters.isForeign(peer)) return
         // The node's departure is already in the journal, so failed reconnects add nothing unless it is running again.
-        if (inferIsRunning(error.code) === true || !absences.isGone(peer)) this.#dialFailed(peer, error)
+        if (inferIsRunning(error.code) !== true && absences.isGone(peer)) return
+        const text = `could not connect to ${peer}`
+        journal.add({ kind: 'dial-failed', severity: 'warning', peer, text, reason: error.reason })
       },
       'accept-failed': (address, error) => {
         const text = `a connection from ${address ?? 'an unknown address'} was refused`
@@ -165,10 +156,12 @@ export class JournalWriter {
 
   /** Starts listening to components opened since the last call, and stops listening to closed components. */
   followOpenParts(): void {
-    const open = new Set<Topology | PubSub | Store>()
-    for (const topology of this.#node.topologies()) this.#add(topology, open, () => this.#topology(topology))
-    for (const pubsub of this.#node.pubsubs()) this.#add(pubsub, open, () => this.#pubsub(pubsub))
-    for (const store of this.#node.stores()) this.#add(store, open, () => this.#store(store))
+    const [topologies, pubsubs, stores] = [this.#node.topologies(), this.#node.pubsubs(), this.#node.stores()]
+    for (const topology of topologies) getOrAdd(this.#parts, topology, () => this.#topology(topology))
+    for (const pubsub of pubsubs) getOrAdd(this.#parts, pubsub, () => this.#pubsub(pubsub))
+    for (const store of stores) getOrAdd(this.#parts, store, () => this.#store(store))
+
+    const open = new Set([...topologies, ...pubsubs, ...stores])
     for (const [part, stop] of this.#parts) {
       if (open.has(part)) continue
       stop()
@@ -180,16 +173,6 @@ export class JournalWriter {
     this.#stop()
     for (const stop of this.#parts.values()) stop()
     this.#parts.clear()
-  }
-
-  #add<P extends Topology | PubSub | Store>(part: P, open: Set<Topology | PubSub | Store>, listen: () => () => void) {
-    open.add(part)
-    if (!this.#parts.has(part)) this.#parts.set(part, listen())
-  }
-
-  #dialFailed(peer: string, error: ConnectError): void {
-    const text = `could not connect to ${peer}`
-    this.#journal.add({ kind: 'dial-failed', severity: 'warning', peer, text, reason: error.reason })
   }
 
   #topology(topology: Topology): () => void {
@@ -213,21 +196,16 @@ export class JournalWriter {
 
   #pubsub(pubsub: PubSub): () => void {
     const { clock } = internalsOf(this.#node)
-    const droppedAt = new Map<string, number>()
+    const drops = new LogThrottle()
     const add = (severity: 'good' | 'warning', text: string, reason: string | null = null): void => {
       this.#journal.add({ kind: 'pubsub', severity, text: `pub/sub ${pubsub.name} ${text}`, reason })
     }
 
     return addListeners<PubSubEvents>(pubsub, {
       'engine-up': () => add('good', 'is connected'),
-      'engine-down': (error) => {
-        add('warning', 'is disconnected', error === undefined ? null : errorMessage(error))
-      },
+      'engine-down': (error) => add('warning', 'is disconnected', error === undefined ? null : errorMessage(error)),
       dropped: ({ cause }) => {
-        const now = clock.now()
-        if (now - (droppedAt.get(cause) ?? Number.NEGATIVE_INFINITY) < DROP_ENTRY_INTERVAL_MS) return
-        droppedAt.set(cause, now)
-        add('warning', 'dropped messages', cause)
+        if (drops.every(DROP_ENTRY_INTERVAL_MS, clock.now(), cause)) add('warning', 'dropped messages', cause)
       },
     })
   }

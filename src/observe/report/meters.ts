@@ -1,4 +1,4 @@
-import { type IntervalHistogram, monitorEventLoopDelay, performance } from 'node:perf_hooks'
+import { type IntervalHistogram, monitorEventLoopDelay } from 'node:perf_hooks'
 import type { Clock } from '../../base/clock.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { monotonicNow } from '../../base/timers.ts'
@@ -75,10 +75,7 @@ export function computeSample(before: Reading, now: Reading): Sample {
   return {
     at: now.at,
     values: {
-      bytesIn: rate('bytesIn'),
-      bytesOut: rate('bytesOut'),
-      messagesIn: rate('messagesIn'),
-      messagesOut: rate('messagesOut'),
+      ...mapTraffic(rate),
       ...(loopDelay === null ? {} : { loopDelay: loopDelay.p99 }),
       utilisation: busy + idle <= 0 ? 0 : rounded(Math.min(1, Math.max(0, busy / (busy + idle)))),
       cpu: rounded(Math.max(0, now.node.cpuTime - before.node.cpuTime) / (seconds * 1000)),
@@ -102,17 +99,13 @@ export function percentile(sorted: readonly number[], fraction: number): number 
 
 /** Keeps the samples of the last ten minutes. */
 export class SampleRecorder {
-  readonly #samples: Sample[] = []
+  readonly samples: Sample[] = []
   #before: Reading | undefined
 
-  get samples(): readonly Sample[] {
-    return this.#samples
-  }
-
   add(reading: Reading): void {
-    if (this.#before !== undefined) this.#samples.push(computeSample(this.#before, reading))
+    if (this.#before !== undefined) this.samples.push(computeSample(this.#before, reading))
     this.#before = reading
-    if (this.#samples.length > REPORT_LIMITS.samples) this.#samples.shift()
+    if (this.samples.length > REPORT_LIMITS.samples) this.samples.shift()
   }
 }
 
@@ -157,12 +150,7 @@ export class WallTime {
   }
 }
 
-/** In milliseconds. */
-export interface LoopDelay {
-  readonly p50: number
-  readonly p99: number
-  readonly max: number
-}
+type LoopDelay = NonNullable<NodeReport['loopDelay']>
 
 /** The histogram's sampling interval. Recorded values include this interval, so it is subtracted from them. */
 const HISTOGRAM_RESOLUTION_MS = 50
@@ -199,12 +187,6 @@ export class EventLoopMeter {
     histograms.reverse()
     lastDelayAt = now
     return lastDelay
-  }
-
-  /** The total time the event loop has been busy and idle since the process started, in milliseconds. */
-  get times(): { readonly busy: number; readonly idle: number } {
-    const { active, idle } = performance.eventLoopUtilization()
-    return { busy: active, idle }
   }
 
   /** Idempotent. */

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { arch, availableParallelism, hostname, platform, release } from 'node:os'
 import { resolve } from 'node:path'
+import { performance } from 'node:perf_hooks'
 import { cpuUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import type { ActiveCondition, ActiveNotice } from '../../base/conditions.ts'
@@ -83,7 +84,6 @@ export class Reporter {
   readonly #busy: BusyMeter
   readonly #traffic = new TrafficMeter()
   #timer: Timer | undefined
-  #timerDue = 0
   #requestedAt: number
   #watchedAt = Number.NEGATIVE_INFINITY
   #closed = false
@@ -165,7 +165,7 @@ export class Reporter {
   #nodeReport(mailbox: number | null): NodeReport {
     const { node } = this
     const { user, system } = cpuUsage()
-    const { busy, idle } = this.#eventLoop.times
+    const { active, idle } = performance.eventLoopUtilization()
     const { processes, names } = node.counts
     const certificates = node.certificates()
 
@@ -176,7 +176,7 @@ export class Reporter {
       startedAt: this.#startedAt,
       creation: node.creation,
       cpuTime: (user + system) / 1000,
-      busyTime: busy,
+      busyTime: active,
       idleTime: idle,
       loopDelay: this.#eventLoop.delay ?? null,
       memory: readMemoryUsage(),
@@ -251,9 +251,9 @@ export class Reporter {
     if (clock.now() - this.#watchedAt > BUSY_METER_IDLE_TIMEOUT_MS) this.#busy.stop()
     if (clock.now() - this.#requestedAt > SAMPLING_IDLE_TIMEOUT_MS) return
 
-    this.#timerDue = clock.now() + SAMPLE_INTERVAL_MS
+    const dueAt = clock.now() + SAMPLE_INTERVAL_MS
     this.#timer = clock.after(SAMPLE_INTERVAL_MS, () => {
-      runGuarded(this.node, () => this.#checkForStall(clock.now() - this.#timerDue))
+      runGuarded(this.node, () => this.#checkForStall(clock.now() - dueAt))
       this.#record()
     })
   }
@@ -369,30 +369,14 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
 
 function processesReport(node: ObservedNode, top: readonly ProcessInfo[], times: WallTime): ProcessesReport {
   const names = shownNames(node)
-  return {
-    count: node.counts.processes,
-    names,
-    nameCount: names.length,
-    top: top.filter((info) => !isInternalProcess(info)).map((info) => processReport(info, times)),
-  }
+  const shown = top.filter((info) => !isInternalProcess(info)).map((info) => processReport(info, times))
+  return { count: node.counts.processes, names, nameCount: names.length, top: shown }
 }
 
-export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
-  const { pid, name, age, kind, mailboxLength, mailboxBytes, dropped, links, monitors, monitoredBy, trapExit } = info
-  return {
-    pid: formatPid(pid),
-    name: name ?? null,
-    kind,
-    mailboxLength,
-    mailboxBytes,
-    dropped,
-    links,
-    monitors,
-    monitoredBy,
-    // `age` is in whole seconds, so the start time is rounded to seconds to be the same in each report.
-    startedAt: Math.round((times.ago(age * 1000) ?? 0) / 1000) * 1000,
-    trapExit,
-  }
+export function processReport({ age, name, pid, ...counts }: ProcessInfo, times: WallTime): ProcessView {
+  // `age` is in whole seconds, so the start time is rounded to seconds to be the same in each report.
+  const startedAt = Math.round((times.ago(age * 1000) ?? 0) / 1000) * 1000
+  return { pid: formatPid(pid), name: name ?? null, ...counts, startedAt }
 }
 
 function pubsubReport(pubsub: PubSub): PubSubReport {

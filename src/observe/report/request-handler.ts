@@ -67,13 +67,8 @@ export async function runAction(reporter: Reporter, request: ActionRequest): Pro
     result = { ok: false, text: truncateReason(errorMessage(error)), code }
   }
 
-  journal.add({
-    kind: 'action',
-    severity: result.ok ? 'info' : 'warning',
-    peer,
-    text: `${by}: ${action} ${peer ?? request.topology ?? ''}`,
-    reason: result.text,
-  })
+  const text = `${by}: ${action} ${peer ?? request.topology ?? ''}`
+  journal.add({ kind: 'action', severity: result.ok ? 'info' : 'warning', peer, text, reason: result.text })
 
   internalsOf(node).logger.info({ ...request, ok: result.ok }, `${by}: ${action}: ${result.text}`)
   return result
@@ -202,12 +197,8 @@ function processPage(node: ObservedNode, request: PageRequest, times: WallTime, 
   const matches = survey.top.filter((info) => !isInternalProcess(info) && searchText(info).includes(filter))
 
   const gaps = survey.whole ? [] : [scanGap(node, REPORT_LIMITS.scan, 'processes')]
-  const page = toPage(
-    matches.map((info) => processReport(info, times)),
-    order,
-    limit,
-    gaps,
-  )
+  const views = matches.map((info) => processReport(info, times))
+  const page = toPage(views, order, limit, gaps)
   const total = filter === '' ? node.counts.processes - internalCount : page.total
   return { ...page, total, more: page.more || (total ?? 0) > page.items.length }
 }

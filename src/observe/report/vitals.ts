@@ -13,7 +13,6 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { PubSubImpl } from '../../pubsub/pubsub-impl.ts'
-import type { Role } from '../../store/locks/candidates.ts'
 import type { Store } from '../../store/store.ts'
 import { REPORT_LIMITS, type VitalsReport } from '../schema/report.ts'
 import { findBacklogs } from './backlogs.ts'
@@ -85,8 +84,8 @@ export class Vitals {
   /** The bytes received from each peer, including disconnected peers, and when that count last changed. */
   readonly #lastReceived = new Map<string, { bytes: number; at: number }>()
   readonly #losses = new Map<string, { total: number; loss: Loss | undefined }>()
-  readonly #forecasts = new Map<string, { readonly filling: ExhaustionForecast; supply: ResourceUsage }>()
-  #resources: readonly ResourceUsage[] = []
+  /** The latest usage of each resource, by kind and path. */
+  #resources = new Map<string, { readonly supply: ResourceUsage; readonly filling: ExhaustionForecast }>()
   #isReading = false
   #offset: number
   /**
@@ -155,11 +154,11 @@ export class Vitals {
 
   /** Memory and disk usage. Empty for the first few seconds after startup. */
   get supplies(): readonly ResourceUsage[] {
-    return this.#resources
+    return Array.from(this.#resources.values(), ({ supply }) => supply)
   }
 
   get shortages(): readonly Shortage[] {
-    return Array.from(this.#forecasts.values(), ({ filling: { fullAt, since }, supply }) => {
+    return Array.from(this.#resources.values(), ({ filling: { fullAt, since }, supply }) => {
       const full = supply.kind === 'disk' && isBelow(supply, DISK_FULL_THRESHOLD)
       return since === undefined ? undefined : { ...supply, since, fullAt, full }
     }).filter((it) => it !== undefined)
@@ -219,16 +218,9 @@ export class Vitals {
         const messages = total >= before ? total - before : total
         if (messages === 0) continue
         const isOngoing = loss !== undefined && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
-        const first = isOngoing ? loss : { messages: 0, firstAt: now }
+        const { firstAt, messages: earlier } = isOngoing ? loss : { firstAt: now, messages: 0 }
         const topic = (pubsub as PubSubImpl).lastDroppedTopic(cause as DropCause) ?? null
-        const sum = {
-          pubsub: name,
-          cause,
-          topic,
-          messages: first.messages + messages,
-          firstAt: first.firstAt,
-          lastAt: now,
-        }
+        const sum = { pubsub: name, cause, topic, messages: earlier + messages, firstAt, lastAt: now }
         this.#losses.set(key, { total, loss: sum })
       }
     }
@@ -236,36 +228,28 @@ export class Vitals {
 
   async #readResources(now: number): Promise<void> {
     this.#isReading = true
-    const directories = this.#node
-      .stores()
-      .flatMap(({ directory }) => (directory === undefined ? [] : [resolve(directory)]))
+    const directories = this.#node.stores().flatMap(({ directory }) => directory ?? [])
     try {
-      this.#resources = [...(await readMemory()), ...(await readDisks([...directories, cwd()]))]
+      const paths = [...directories.map((directory) => resolve(directory)), cwd()]
+      this.#forecast([...(await readMemory()), ...(await readDisks(paths))], now)
     } catch {
       // This fails if, for example, the working directory was deleted. The next check will retry.
-      return
     } finally {
       this.#isReading = false
     }
+  }
 
-    const present = new Set<string>()
-    for (const supply of this.#resources) {
+  #forecast(supplies: readonly ResourceUsage[], now: number): void {
+    const before = this.#resources
+    this.#resources = new Map()
+    for (const supply of supplies) {
       const { kind, limit, path, used } = supply
       const key = `${kind} ${path}`
-      present.add(key)
-
-      const known = this.#forecasts.get(key) ?? { filling: new ExhaustionForecast(), supply }
-      this.#forecasts.set(key, known)
-      known.supply = supply
-      known.filling.add(
-        now,
-        used,
-        limit,
-        kind === 'disk' ? isBelow(supply, DISK_LOW_THRESHOLD) : used > MEMORY_WARNING_RATIO * limit,
-      )
+      const filling = before.get(key)?.filling ?? new ExhaustionForecast()
+      const isLow = kind === 'disk' ? isBelow(supply, DISK_LOW_THRESHOLD) : used > MEMORY_WARNING_RATIO * limit
+      filling.add(now, used, limit, isLow)
+      this.#resources.set(key, { supply, filling })
     }
-
-    for (const key of this.#forecasts.keys()) if (!present.has(key)) this.#forecasts.delete(key)
   }
 }
 
@@ -275,10 +259,7 @@ export function isUnhealthyStore({ engine, status: { excluded = [], failure, loa
   return lacksLoader || missing !== undefined || excluded.length > 0 || failure?.code === 'ERR_STORE_DISK'
 }
 
-function isBelow(
-  { limit, used }: ResourceUsage,
-  threshold: { readonly share: number; readonly bytes: number },
-): boolean {
+function isBelow({ limit, used }: ResourceUsage, threshold: typeof DISK_LOW_THRESHOLD): boolean {
   return limit - used < Math.min(threshold.bytes, threshold.share * limit)
 }
 
@@ -306,12 +287,6 @@ function checkFileDescriptors(node: string, conditions: Conditions, logger: Logg
   }
 }
 
-/** The parts of a store that tell who holds its locks. */
-interface LockingStore {
-  readonly name: string
-  readonly roles: readonly Role[]
-}
-
 /** Shows a notice for each lock that this node has held for a long time while others wait for it. */
 class HeldLocks {
   readonly #node: string
@@ -324,7 +299,7 @@ class HeldLocks {
     this.#conditions = conditions
   }
 
-  check(stores: readonly LockingStore[]): void {
+  check(stores: readonly Store[]): void {
     const previous = this.#fences
     this.#fences = new Map()
     for (const store of stores) {

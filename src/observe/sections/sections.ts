@@ -194,12 +194,10 @@ function rounded(value: number): number {
   return Number(value.toPrecision(2))
 }
 
-const MAX_NODES = 500
-
 function buildNodes(model: ClusterModel): NodesView {
   const nodes = model.sorted()
   const left = new Set([...model.departures].flatMap((departure) => (departure.left ? [departure.node] : [])))
-  const views = nodes.slice(0, MAX_NODES).map((node): NodeView => {
+  const views = nodes.map((node): NodeView => {
     const { answer, facts, isSelf, name, sees, since, state } = node
     return {
       name,

@@ -36,7 +36,7 @@ it('connections and disconnections are separate events, unless they repeat quick
 it('returns the latest events since a revision, and drops the oldest', () => {
   const { journal: it } = journal(3)
   const revisions: number[] = []
-  const stop = it.follow(() => revisions.push(it.revision))
+  const stop = it.follow(() => revisions.push(it.since(0, 1)[0]!.revision))
   for (const peer of ['a', 'b', 'c', 'd']) it.add({ ...down, peer })
   stop()
   it.add({ ...down, peer: 'e' })
