@@ -5,7 +5,7 @@ import { systemClock } from '../base/clock.ts'
 import { abortable } from '../base/wait.ts'
 import { randomCookie } from '../erlang/peers/access.ts'
 import type { DEMOS } from './choices.ts'
-import { ClusterDemo, StoreDemo, temperatures } from './demo/demos.ts'
+import { ClusterDemo, runStoreDemo, temperatures } from './demo/demos.ts'
 import type { MemberProcess } from './demo/member-process.ts'
 import { type DemoOutput, DemoRunner, jsonOutput, textOutput } from './demo/runner.ts'
 import type { OutputOptions } from './output.ts'
@@ -40,7 +40,7 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
   let isFinished = false
   try {
     if (what === 'store') {
-      await new StoreDemo(runner).run()
+      await runStoreDemo(runner)
       finish()
       return
     }
@@ -131,34 +131,19 @@ function hasDisplay(): boolean {
 /** Returns whether the command could be started; it does not wait for the browser. */
 function openBrowser(url: string): Promise<boolean> {
   const [command, ...args] = OPENERS[process.platform] ?? ['xdg-open']
-  return new Promise((resolve) => {
-    const child = spawn(command, [...args, url], { stdio: 'ignore', detached: true })
-    child.once('error', () => resolve(false))
-    child.once('spawn', () => {
-      child.unref()
-      resolve(true)
-    })
-  })
+  const child = spawn(command, [...args, url], { stdio: 'ignore', detached: true })
+  child.unref()
+  return new Promise((resolve) => child.once('error', () => resolve(false)).once('spawn', () => resolve(true)))
 }
 
 /**
  * Returns the preferred port if it is free, or else a random free one. Random ports are below the range that systems
  * use for port 0 and outgoing connections, so that they are likely to stay free until they are used.
  */
-async function freePort(preferred?: number): Promise<number> {
-  if (preferred !== undefined && (await isFree(preferred))) return preferred
-  for (;;) {
-    const port = randomInt(20_000, 30_000)
-    if (await isFree(port)) return port
-  }
-}
-
-/**
- * Checks loopback separately, because some systems allow listening on it while another program listens on all
- * addresses.
- */
-async function isFree(port: number): Promise<boolean> {
-  return (await canListen(port)) && (await canListen(port, '127.0.0.1'))
+async function freePort(preferred = randomInt(20_000, 30_000)): Promise<number> {
+  // Some systems allow listening on loopback while another program listens on all addresses.
+  const isFree = (await canListen(preferred)) && (await canListen(preferred, '127.0.0.1'))
+  return isFree ? preferred : await freePort()
 }
 
 function canListen(port: number, host?: string): Promise<boolean> {

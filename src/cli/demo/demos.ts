@@ -1,5 +1,5 @@
 import { BeamNode } from './beam-node.ts'
-import type { MemberProcess, StoreResult } from './member-process.ts'
+import type { MemberProcess } from './member-process.ts'
 import type { DemoRunner } from './runner.ts'
 
 const HARU = 'haru@127.0.0.1'
@@ -36,8 +36,8 @@ export class ClusterDemo {
     const [natsu, aki] = await Promise.all([this.start(NATSU), this.start(AKI)])
     const members = [haru, natsu, aki]
     await runner.waitForMesh(members)
-    const { dashboard } = await natsu.started()
-    if (dashboard !== undefined) await this.#showDashboard(dashboard)
+    const { url } = await natsu.started()
+    if (url !== undefined) await this.#showDashboard(url)
 
     await this.#shop(haru, natsu, aki)
 
@@ -63,8 +63,8 @@ export class ClusterDemo {
 
   /** Rejoins a restarted node to the shop, the store and the pub/sub. */
   async join(member: MemberProcess): Promise<void> {
-    await member.ask({ do: 'open-shop' })
-    await Promise.all([member.ask({ do: 'open-store', nodes: SEASONS }), member.exchangeTemperatures(SEASONS)])
+    await member.ask('openShop')
+    await Promise.all([member.ask('openStore', SEASONS), member.exchangeTemperatures(SEASONS)])
   }
 
   async #shop(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
@@ -72,9 +72,9 @@ export class ClusterDemo {
       "node.proxy<Pricing>('pricing').quote('tea', 2)",
     ])
     // For now, haru is the only host. That puts the actor on the node that will be killed.
-    await haru.ask({ do: 'open-shop' })
+    await haru.ask('openShop')
     for (const member of [natsu, aki]) {
-      this.#runner.output.node(member.name, `quote('tea', 2) -> ${unquote((await member.ask({ do: 'quote' })).value)}`)
+      this.#runner.output.node(member.name, `quote('tea', 2) -> '${await member.ask('quote')}'`)
     }
 
     await this.#runner.step('actor', 'An actor is one object per id, which any node can call', [
@@ -82,7 +82,7 @@ export class ClusterDemo {
     ])
     await this.#addToCart(natsu, ['tea'])
     await this.#addToCart(aki, ['tea', 'rice'])
-    await Promise.all([natsu, aki].map((it) => it.ask({ do: 'open-shop' })))
+    await Promise.all([natsu, aki].map((it) => it.ask('openShop')))
   }
 
   async #share(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
@@ -93,9 +93,9 @@ export class ClusterDemo {
       ["store.get('forecast', () => 'sunny')", DEFINE_SUM],
       'Clustorage',
     )
-    await Promise.all([haru, natsu, aki].map((it) => it.ask({ do: 'open-store', nodes: SEASONS })))
+    await Promise.all([haru, natsu, aki].map((it) => it.ask('openStore', SEASONS)))
     for (const member of [haru, natsu, aki]) {
-      const { isNew, value } = await member.ask({ do: 'get', key: 'forecast', term: '<<"sunny">>' })
+      const { isNew, value } = await member.ask('get', 'forecast', '<<"sunny">>')
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
     }
     await defineSum(this.#runner, haru)
@@ -109,11 +109,7 @@ export class ClusterDemo {
     ])
     await this.#runner.kill(haru)
 
-    await Promise.all(
-      [natsu, aki].map(async (it) => {
-        output.node(it.name, `nodedown ${HARU} (${await it.waitForLoss(HARU)})`)
-      }),
-    )
+    for (const member of [natsu, aki]) output.node(member.name, `nodedown ${HARU} (${await member.waitForLoss(HARU)})`)
     output.node(natsu.name, `still connected to ${[...natsu.connected].join(', ')}`)
 
     await this.#runner.step('failover', 'The actor continues on another host, with its state')
@@ -130,7 +126,7 @@ export class ClusterDemo {
     await this.#runner.waitForMesh([restarted, natsu, aki])
     await this.join(restarted)
 
-    const { value } = await restarted.ask({ do: 'wait-for-value', key: 'forecast' })
+    const value = await restarted.ask('waitForValue', 'forecast')
     output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
     return restarted
   }
@@ -153,21 +149,21 @@ export class ClusterDemo {
   /** Adds the last of `items`, and checks that the cart then has all of them. */
   async #addToCart(caller: MemberProcess, items: readonly string[]): Promise<void> {
     const item = items.at(-1) as string
-    const cart = unquote((await caller.ask({ do: 'add-to-cart', item })).value)
-    if (!cart.startsWith(`'${items.join(', ')} at `)) throw new Error(`expected ${items} in the cart, got ${cart}`)
-    this.#runner.output.node(caller.name, `add('${item}') -> ${cart}`)
+    const cart = await caller.ask('addToCart', item)
+    if (!cart.startsWith(`${items.join(', ')} at `)) throw new Error(`expected ${items} in the cart, got ${cart}`)
+    this.#runner.output.node(caller.name, `add('${item}') -> '${cart}'`)
   }
 }
 
 async function defineSum({ output }: DemoRunner, member: MemberProcess): Promise<void> {
-  const { value } = await member.ask({ do: 'define-sum' })
-  output.node(member.name, `define('sum') -> ${value}`)
+  await member.ask('defineSum')
+  output.node(member.name, "define('sum') -> ok")
 }
 
 /** Runs the stored function, and checks its result. */
 async function runSum({ output }: DemoRunner, member: MemberProcess, a: number, b: number): Promise<void> {
-  const { value } = await member.ask({ do: 'sum', args: [a, b] })
-  if (value !== String(a + b)) throw new Error(`sum on ${member.name}: expected ${a + b}, got ${value}`)
+  const value = await member.ask('sum', a, b)
+  if (value !== a + b) throw new Error(`sum on ${member.name}: expected ${a + b}, got ${value}`)
   output.node(member.name, `run('sum', [${a}, ${b}]) -> ${value}`)
 }
 
@@ -189,94 +185,63 @@ const APP4 = 'app4@127.0.0.1'
 const APPS = [APP1, APP2, APP3, APP4]
 
 /** `tsunagi demo store`: a store with a fixed loader, which is killed and restarted. */
-export class StoreDemo {
-  readonly #runner: DemoRunner
-
-  constructor(runner: DemoRunner) {
-    this.#runner = runner
-  }
-
-  async run(): Promise<void> {
-    const runner = this.#runner
-    await runner.step(
-      'start',
-      'Three nodes share a store',
-      ['app1 is the loader: the primary that orders all writes.'],
-      'Clustorage',
-    )
-    const app1 = await this.#start(APP1)
-    const app2 = await this.#start(APP2)
-    const app3 = await this.#start(APP3)
-    await runner.waitForMesh([app1, app2, app3])
-
-    await runner.step('get', "store.get('hello', () => atom('world'))", [
-      'One node computes the value. All others get it.',
-    ])
-    await this.#get(app2, true)
-    await this.#get(app1, false)
-    await this.#get(app3, false)
-
-    await runner.step('call', DEFINE_SUM, ['Each node gets the source of the function and runs it locally.'])
-    await defineSum(runner, app3)
-    await runSum(runner, app2, 1, 4)
-    await runSum(runner, app1, 31, 82)
-
-    await runner.step('late', 'A fourth node joins later', ['It gets all values before it is ready.'])
-    const app4 = await this.#start(APP4)
-    await this.#get(app4, false)
-    await runSum(runner, app4, 2, 3)
-
-    await this.#killLoader(app1, [app2, app3, app4])
-  }
-
-  async #killLoader(app1: MemberProcess, others: readonly MemberProcess[]): Promise<void> {
-    const { output } = this.#runner
-    const [app2, app3] = others as [MemberProcess, MemberProcess]
-    await this.#runner.step('kill', 'app1 is killed with SIGKILL', [
-      'No other node takes over, because app1 is configured as the only loader.',
-    ])
-
-    await this.#runner.kill(app1)
-    await Promise.all(others.map((it) => it.waitForLoss(APP1)))
-    await this.#get(app2, false)
-
-    const put = { do: 'put', key: 'more', term: '1' } as const
-    const refusal = await app3.ask(put).then(
-      () => undefined,
-      (error: Error) => error.message,
-    )
-    if (refusal === undefined) throw new Error('a write succeeded without the loader')
-    output.node(APP3, `put('more', 1) -> ${refusal.replace(/^.*?: /, '')}`)
-
-    await this.#runner.step('heal', 'app1 is restarted', [
-      'The demo keeps its stores in memory, so app1 gets the values from the other nodes.',
-    ])
-
-    const restarted = await this.#start(APP1)
-    await this.#peek(restarted, 'hello')
-
-    await app3.ask(put)
-    output.node(APP3, "put('more', 1) -> ok")
-    await Promise.all([restarted, ...others].map((it) => this.#peek(it, 'more')))
-  }
-
-  async #peek(member: MemberProcess, key: string): Promise<void> {
-    const { value } = await member.ask({ do: 'wait-for-value', key })
-    this.#runner.output.node(member.name, `peek('${key}') -> ${value}`)
-  }
-
-  async #start(name: string): Promise<MemberProcess> {
-    const member = await this.#runner.start(name)
-    await member.ask({ do: 'open-store', nodes: APPS, loader: APP1 })
+export async function runStoreDemo(runner: DemoRunner): Promise<void> {
+  const { output } = runner
+  const start = async (name: string): Promise<MemberProcess> => {
+    const member = await runner.start(name)
+    await member.ask('openStore', APPS, { loader: APP1 })
     return member
   }
-
-  async #get(member: MemberProcess, isNew: boolean): Promise<void> {
-    const result = await member.ask({ do: 'get', key: 'hello', term: 'world' })
-    const expected: StoreResult = { value: 'world', isNew }
-    if (result.value !== expected.value || result.isNew !== expected.isNew) {
-      throw new Error(`get on ${member.name}: expected ${JSON.stringify(expected)}, got ${JSON.stringify(result)}`)
-    }
-    this.#runner.output.node(member.name, `get('hello') -> ${result.value}${result.isNew ? ', computed here' : ''}`)
+  const get = async (member: MemberProcess, mustCompute: boolean): Promise<void> => {
+    const { isNew, value } = await member.ask('get', 'hello', 'world')
+    const text = `get('hello') -> ${value}${isNew ? ', computed here' : ''}`
+    if (value !== 'world' || isNew !== mustCompute) throw new Error(`unexpected result on ${member.name}: ${text}`)
+    output.node(member.name, text)
   }
+  const peek = async (member: MemberProcess, key: string): Promise<void> => {
+    output.node(member.name, `peek('${key}') -> ${await member.ask('waitForValue', key)}`)
+  }
+
+  const loader = 'app1 is the loader: the primary that orders all writes.'
+  await runner.step('start', 'Three nodes share a store', [loader], 'Clustorage')
+  const app1 = await start(APP1)
+  const app2 = await start(APP2)
+  const app3 = await start(APP3)
+  await runner.waitForMesh([app1, app2, app3])
+
+  await runner.step('get', "store.get('hello', () => atom('world'))", [
+    'One node computes the value. All others get it.',
+  ])
+  await get(app2, true)
+  await get(app1, false)
+  await get(app3, false)
+
+  await runner.step('call', DEFINE_SUM, ['Each node gets the source of the function and runs it locally.'])
+  await defineSum(runner, app3)
+  await runSum(runner, app2, 1, 4)
+  await runSum(runner, app1, 31, 82)
+
+  await runner.step('late', 'A fourth node joins later', ['It gets all values before it is ready.'])
+  const app4 = await start(APP4)
+  await get(app4, false)
+  await runSum(runner, app4, 2, 3)
+
+  await runner.step('kill', 'app1 is killed with SIGKILL', [
+    'No other node takes over, because app1 is configured as the only loader.',
+  ])
+  await runner.kill(app1)
+  await Promise.all([app2, app3, app4].map((it) => it.waitForLoss(APP1)))
+  await get(app2, false)
+  const refusal = await app3.ask('put', 'more', '1').catch((error: Error) => error.message)
+  if (typeof refusal !== 'string') throw new Error('a write succeeded without the loader')
+  output.node(APP3, `put('more', 1) -> ${refusal.replace(/^.*?: /, '')}`)
+
+  await runner.step('heal', 'app1 is restarted', [
+    'The demo keeps its stores in memory, so app1 gets the values from the other nodes.',
+  ])
+  const restarted = await start(APP1)
+  await peek(restarted, 'hello')
+  await app3.ask('put', 'more', '1')
+  output.node(APP3, "put('more', 1) -> ok")
+  await Promise.all([restarted, app2, app3, app4].map((it) => peek(it, 'more')))
 }

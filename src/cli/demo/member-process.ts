@@ -1,44 +1,10 @@
 import { fork } from 'node:child_process'
 import { MEMBER } from '../hidden-commands.ts'
 import { DemoProcess } from './demo-process.ts'
+import type { MemberCommands, MemberReport } from './member.ts'
 
-/** A request to a demo node. Terms are strings in Erlang syntax. */
-export type MemberRequest =
-  /** Expose `pricing`, and host carts. */
-  | { readonly do: 'open-shop' }
-  | { readonly do: 'quote' }
-  | { readonly do: 'add-to-cart'; readonly item: string }
-  /** Start publishing temperatures, and report those received from all nodes. */
-  | { readonly do: 'exchange-temperatures' }
-  | { readonly do: 'open-store'; readonly loader?: string; readonly nodes: readonly string[] }
-  /** Get a value, or store `term` if there is none. */
-  | { readonly do: 'get'; readonly key: string; readonly term: string }
-  | { readonly do: 'wait-for-value'; readonly key: string }
-  | { readonly do: 'put'; readonly key: string; readonly term: string }
-  | { readonly do: 'define-sum' }
-  /** Run the function that `define-sum` has stored. */
-  | { readonly do: 'sum'; readonly args: readonly number[] }
-
-/** A message from a node of the demo. */
-export type MemberReport =
-  | {
-      readonly type: 'started'
-      readonly port: number
-      readonly servesEpmd: boolean
-      readonly dashboard: string | undefined
-    }
-  | { readonly type: 'nodeup'; readonly node: string }
-  | { readonly type: 'nodedown'; readonly node: string; readonly reason: string }
-  | { readonly type: 'temperature'; readonly node: string; readonly celsius: number }
-  | { readonly type: 'done'; readonly id: number; readonly result: StoreResult }
-  | { readonly type: 'failed'; readonly id: number; readonly error: string }
-
-export interface StoreResult {
-  /** A term in Erlang syntax. */
-  readonly value: string
-  /** Whether the value was computed by this request. */
-  readonly isNew: boolean
-}
+type CommandName = keyof MemberCommands
+type Result<Name extends CommandName> = Awaited<ReturnType<MemberCommands[Name]>>
 
 export interface MemberOptions {
   readonly name: string
@@ -54,21 +20,16 @@ export class MemberProcess extends DemoProcess {
   readonly connected = new Set<string>()
   /** The last temperature received from each node. */
   readonly temperatures = new Map<string, number>()
-  readonly #replies = new Map<number, MemberReport>()
+  readonly #replies = new Map<number, Extract<MemberReport, { type: 'reply' }>>()
   readonly #downReasons = new Map<string, string>()
   #started: Extract<MemberReport, { type: 'started' }> | undefined
   #requests = 0
 
   constructor({ name, cookie, epmdPort, dashboardPort, signal }: MemberOptions) {
-    const child = fork(
-      // The `tsunagi` executable itself.
-      process.argv[1] as string,
-      [MEMBER, name, String(epmdPort), ...(dashboardPort === undefined ? [] : [String(dashboardPort)])],
-      {
-        env: { ...process.env, TSUNAGI_COOKIE: cookie, ERL_EPMD_ADDRESS: '' },
-        stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
-      },
-    )
+    const args = [MEMBER, name, String(epmdPort), ...(dashboardPort === undefined ? [] : [String(dashboardPort)])]
+    const env = { ...process.env, TSUNAGI_COOKIE: cookie, ERL_EPMD_ADDRESS: '' }
+    // The first argument is the `tsunagi` executable itself.
+    const child = fork(process.argv[1] as string, args, { env, stdio: ['ignore', 'ignore', 'pipe', 'ipc'] })
     super(name, child, signal)
     child.on('message', (report: MemberReport) => this.#handleReport(report))
   }
@@ -91,7 +52,7 @@ export class MemberProcess extends DemoProcess {
 
   /** Starts publishing temperatures, and waits until the node has received one from each named node. */
   async exchangeTemperatures(names: readonly string[]): Promise<void> {
-    await this.ask({ do: 'exchange-temperatures' })
+    await this.ask('exchangeTemperatures')
     await this.#waitForAll(names, this.temperatures, 'to receive temperatures from')
   }
 
@@ -100,12 +61,13 @@ export class MemberProcess extends DemoProcess {
     await this.wait(`${this.name} ${what} ${names.join(' and ')}`, find)
   }
 
-  async ask(request: MemberRequest): Promise<StoreResult> {
+  /** Runs a command on the node. */
+  async ask<Name extends CommandName>(command: Name, ...args: Parameters<MemberCommands[Name]>): Promise<Result<Name>> {
     const id = ++this.#requests
-    this.child.send({ id, request })
-    const report = await this.wait(`${this.name} to answer ${JSON.stringify(request)}`, () => this.#replies.get(id))
-    if (report.type === 'done') return report.result
-    throw new Error(`${this.name}: ${report.type === 'failed' ? report.error : `unexpected answer ${report.type}`}`)
+    this.child.send({ id, command, args })
+    const { error, result } = await this.wait(`${this.name} to answer ${command}`, () => this.#replies.get(id))
+    if (error !== undefined) throw new Error(`${this.name}: ${error}`)
+    return result as Result<Name>
   }
 
   #handleReport(report: MemberReport): void {

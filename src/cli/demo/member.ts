@@ -1,14 +1,22 @@
 import { randomBytes } from 'node:crypto'
 import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
-import { withoutUndefined } from '../../base/options.ts'
 import { localEpmd } from '../../cluster/strategies/epmd.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
 import type { TsunagiNode } from '../../start/tsunagi-node.ts'
 import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
 import { describeFailure } from '../failure.ts'
-import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
+
+/** A message from a node of the demo. */
+export type MemberReport =
+  | { readonly type: 'started'; readonly port: number; readonly servesEpmd: boolean; readonly url: string | undefined }
+  | { readonly type: 'nodeup'; readonly node: string }
+  | { readonly type: 'nodedown'; readonly node: string; readonly reason: string }
+  | { readonly type: 'temperature'; readonly node: string; readonly celsius: number }
+  | { readonly type: 'reply'; readonly id: number; readonly result?: unknown; readonly error?: string }
+
+export type MemberCommands = ReturnType<typeof createCommands>
 
 /**
  * Runs one node of the demo: `tsunagi __member NAME EPMD_PORT [DASHBOARD_PORT]`, with the cookie in
@@ -45,20 +53,21 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
   }
   await node.start({ handleCall }, { name: 'counter' })
 
-  process.on('message', ({ id, request }: { readonly id: number; readonly request: MemberRequest }) => {
-    run(node, request).then(
-      (result) => send({ type: 'done', id, result }),
-      (error: unknown) => send({ type: 'failed', id, error: describeFailure(error).message }),
-    )
-  })
+  const commands = createCommands(node)
+  process.on(
+    'message',
+    async ({ id, command, args }: { id: number; command: keyof MemberCommands; args: unknown[] }) => {
+      try {
+        send({ type: 'reply', id, result: await Reflect.apply(commands[command], undefined, args) })
+      } catch (error) {
+        send({ type: 'reply', id, error: describeFailure(error).message })
+      }
+    },
+  )
 
   const { dashboard, listening, servesEpmd } = node
-  send({
-    type: 'started',
-    port: listening?.port ?? 0,
-    servesEpmd,
-    dashboard: dashboard && `${dashboard.url}?token=${token}`,
-  })
+  const url = dashboard && `${dashboard.url}?token=${token}`
+  send({ type: 'started', port: listening?.port ?? 0, servesEpmd, url })
   for (const other of node.nodes()) send({ type: 'nodeup', node: other })
 }
 
@@ -118,49 +127,38 @@ async function openShop(node: TsunagiNode): Promise<void> {
   every(QUOTE_INTERVAL_MS, systemClock, () => void remote.quote('tea', 1).catch(() => {}))
 }
 
-async function run(node: TsunagiNode, request: MemberRequest): Promise<StoreResult> {
-  let isNew = false
-  const create = <T>(value: T): T => {
-    isNew = true
-    return value
-  }
-  const result = await handleRequest(node, request, create)
-  return { value: print(result), isNew }
-}
-
-/** @param create marks a value as created by this request */
-async function handleRequest(node: TsunagiNode, request: MemberRequest, create: <T>(value: T) => T): Promise<Term> {
-  switch (request.do) {
-    case 'open-shop':
-      await openShop(node)
-      return atom('ok')
-    case 'quote':
-      return await node.proxy<Pricing>('pricing', wait).quote('tea', 2)
-    case 'add-to-cart':
-      return await node.actor<Cart>('Cart', 'ada', wait).add(request.item)
-    case 'exchange-temperatures':
-      exchangeTemperatures(node)
-      return atom('ok')
-    case 'open-store': {
-      const { loader, nodes } = request
-      const store = node.store({ ...withoutUndefined({ loader }), functions: { from: nodes } })
+/** What the demo can ask of a node. Terms are strings in Erlang syntax. */
+function createCommands(node: TsunagiNode) {
+  return {
+    openShop: () => openShop(node),
+    quote: () => node.proxy<Pricing>('pricing', wait).quote('tea', 2),
+    addToCart: (item: string) => node.actor<Cart>('Cart', 'ada', wait).add(item),
+    exchangeTemperatures: () => exchangeTemperatures(node),
+    async openStore(nodes: readonly string[], options: { readonly loader?: string } = {}) {
+      const store = node.store({ ...options, functions: { from: nodes } })
       // The BEAM node may be connected too, but it has no store.
       await store.ready({ nodes: node.nodes().filter((peer) => nodes.includes(peer)).length, ...wait })
-      return atom('ok')
-    }
-    case 'get':
-      return await node.store().get(request.key, () => create(parse(request.term)), wait)
-    case 'define-sum':
+    },
+    /** Gets a value, or stores `term` if there is none. */
+    async get(key: string, term: string) {
+      let isNew = false
+      const compute = (): Term => {
+        isNew = true
+        return parse(term)
+      }
+      return { value: print(await node.store().get(key, compute, wait)), isNew }
+    },
+    async defineSum() {
       await node.store().define('sum', (a: number, b: number) => a + b, wait)
-      return atom('ok')
-    case 'sum':
-      return (await node.store().run('sum', request.args, wait)) as number
-    case 'put':
+    },
+    sum: (a: number, b: number) => node.store().run('sum', [a, b], wait),
+    async put(key: string, term: string) {
       // Shorter than `STEP_TIMEOUT_MS`, because one step of the demo expects this write to fail.
-      await node.store().put(request.key, parse(request.term), { timeout: 20_000 })
-      return atom('ok')
-    case 'wait-for-value':
-      for await (const event of node.store().watch(request.key)) if (event.type === 'put') return event.value
+      await node.store().put(key, parse(term), { timeout: 20_000 })
+    },
+    async waitForValue(key: string) {
+      for await (const event of node.store().watch(key)) if (event.type === 'put') return print(event.value)
       throw new Error('the store was closed')
+    },
   }
 }
