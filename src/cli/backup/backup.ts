@@ -2,6 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { redactUrl } from '../../base/redact.ts'
 import { printable } from '../../base/terminal-text.ts'
+import { monotonicNow } from '../../base/timers.ts'
 import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
 import type { BackupSteps } from '../../store/backup/backup-steps.ts'
@@ -11,7 +12,6 @@ import { UsageError } from '../usage-error.ts'
 import { onInterrupt } from '../wait.ts'
 import { BackupFile, writeBackupFile } from './backup-file.ts'
 import { type BucketOptions, readBucket } from './nats-bucket.ts'
-import { Progress } from './progress.ts'
 import { checkTargetOptions, REDIS_URL, type TargetOptions, withTarget } from './target.ts'
 
 interface ImportOptions extends Omit<TargetOptions, 'store'> {
@@ -21,10 +21,10 @@ interface ImportOptions extends Omit<TargetOptions, 'store'> {
 }
 
 /** Called after each step. Shows the progress, and throws if the user has interrupted the command. */
-type Advance = Progress['update']
+type Advance = (action: string, done: number, total?: number) => void
 
-/** Writes the backup file, and resolves with its number of entries. */
-type WriteFile = (info: ExportInfo, pages: AsyncIterable<readonly BackupEntry[]>) => Promise<number>
+const REDRAW_INTERVAL_MS = 100
+const CLEAR_LINE = '\r\u001b[K'
 
 interface Exported {
   /** The source, without credentials. */
@@ -45,13 +45,23 @@ export async function exportStore(source: string, file: string, options: TargetO
     )
   }
 
-  const write: WriteFile = ({ engine, fence }, pages) =>
+  const write = ({ engine, fence }: ExportInfo, pages: AsyncIterable<readonly BackupEntry[]>): Promise<number> =>
     writeBackupFile(file, { store, engine, exportedAt: new Date().toISOString(), fence }, pages)
-  const { location, keys, foreign } = await withProgress((advance) =>
-    isNats
-      ? exportBucket(source, options, write, advance)
-      : exportTarget(source, { ...options, scratch: `${file}.${randomUUID()}.copy` }, write, advance),
-  )
+  const { location, keys, foreign } = await withProgress(async (advance): Promise<Exported> => {
+    if (!isNats) {
+      return await withTarget(
+        source,
+        { ...options, scratch: `${file}.${randomUUID()}.copy` },
+        async (steps, location) => {
+          const info = await steps.startExport()
+          return { location, keys: await write(info, readPages(steps, info.total, advance)) }
+        },
+      )
+    }
+    checkTargetOptions(source, options)
+    const { entries, fence, foreign } = await readBucket(source, options, (...done) => advance('exporting', ...done))
+    return { location: redactUrl(source), keys: await write({ engine: 'nats', fence }, paginate(entries)), foreign }
+  })
 
   const lines = [
     printable(`exported ${count(keys, 'key')} of ${store} from ${location} to ${file}`),
@@ -59,24 +69,6 @@ export async function exportStore(source: string, file: string, options: TargetO
     keys === 0 && emptyStoreHint(source),
   ]
   report(options, { store, source: location, file, keys, foreign }, lines.filter(Boolean).join('\n'))
-}
-
-function exportTarget(source: string, options: TargetOptions, write: WriteFile, advance: Advance): Promise<Exported> {
-  return withTarget(source, options, async (steps, location) => {
-    const info = await steps.startExport()
-    return { location, keys: await write(info, readPages(steps, info.total, advance)) }
-  })
-}
-
-async function exportBucket(
-  url: string,
-  options: TargetOptions & BucketOptions,
-  write: WriteFile,
-  advance: Advance,
-): Promise<Exported> {
-  checkTargetOptions(url, options)
-  const { entries, fence, foreign } = await readBucket(url, options, (done, total) => advance('exporting', done, total))
-  return { location: redactUrl(url), keys: await write({ engine: 'nats', fence }, paginate(entries)), foreign }
 }
 
 /** Opening a store that does not exist creates it, so a wrong name looks like an empty store. */
@@ -176,17 +168,23 @@ function incompleteImportError(cause: unknown): Error {
   return new TsunagiError('ERR_BACKUP', `${message}\n${advice}`, { cause })
 }
 
-/** Runs `work` so that an interrupt stops it between two steps, where it can still clean up. */
+/**
+ * Runs `work` so that an interrupt stops it between two steps, where it can still clean up. On a terminal, one line of
+ * stderr shows how many keys have been processed.
+ */
 async function withProgress<T>(work: (advance: Advance) => Promise<T>): Promise<T> {
-  const progress = new Progress()
   const { signal, release } = onInterrupt()
+  let drawnAt = Number.NEGATIVE_INFINITY
   try {
     return await work((action, done, total) => {
       if (signal.aborted) throw backupError(`interrupted by ${signal.reason}`)
-      progress.update(action, done, total)
+      if (!process.stderr.isTTY || monotonicNow() - drawnAt < REDRAW_INTERVAL_MS) return
+      drawnAt = monotonicNow()
+      const text = total ? `${Math.floor((100 * done) / total)}% of ${count(total, 'key')}` : count(done, 'key')
+      process.stderr.write(`${CLEAR_LINE}${action}: ${text}`)
     })
   } finally {
     release()
-    progress.clear()
+    if (Number.isFinite(drawnAt)) process.stderr.write(CLEAR_LINE)
   }
 }

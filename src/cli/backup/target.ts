@@ -7,6 +7,7 @@ import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { postgresEngine } from '../../engines/database/postgres/postgres-engine.ts'
 import { redis } from '../../engines/database/redis/index.ts'
 import { mesh } from '../../engines/embedded/embedded-engine.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
 import { readStoreUrl } from '../../start/tsunagi-store-url.ts'
 import { remoteSteps } from '../../store/backup/backup-server.ts'
@@ -64,13 +65,9 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
 
   // A node name has no colon before its `@`.
   if (!/^[^@]*:/.test(target)) {
-    return await withCliNode(
-      target,
-      options,
-      (cliNode, node) =>
-        inProcess(cliNode, async (self) => action(await remoteSteps(self, node, store, timeout), node)),
-      { name },
-    )
+    const run = (cliNode: LocalNode, node: string): Promise<T> =>
+      inProcess(cliNode, async (self) => action(await remoteSteps(self, node, store, timeout), node))
+    return await withCliNode(target, options, run, { name })
   }
 
   const { engine = mesh(), directory: path } = await readTarget(target, options)
