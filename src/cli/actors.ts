@@ -4,7 +4,7 @@ import { findActor, requestPage } from '../observe/model/report-client.ts'
 import type { ActorView } from '../observe/schema/observatory.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
-import { fetchReports, requestOptions } from './nodes.ts'
+import { fetchReports } from './nodes.ts'
 import { columns, count, report } from './output.ts'
 
 /** Implements `tsunagi actors`. It never starts an actor. */
@@ -43,7 +43,7 @@ export async function actors(
     }
 
     const query = { list: 'actors', class: className, id } as const
-    const answers = new Map(hosts.map((host) => [host, requestPage(cliNode, host, query, requestOptions(timeout))]))
+    const answers = new Map(hosts.map((host) => [host, requestPage(cliNode, host, query, { timeout })]))
     const [actor] = (await findActor(answers)).items
     if (actor !== undefined) return report(options, actor, formatActor(actor))
     throw new TsunagiError('ERR_NOT_FOUND', `the actor ${className}:${id} is not live and has no stored data`)

@@ -18,14 +18,8 @@ export interface Inventory {
  * @throws ObserveRequestError if the node does not report its inventory
  */
 export async function fetchInventory(cliNode: TsunagiNode, node: string, timeout: number): Promise<Inventory> {
+  const question: ReportRequest = { parts: ['processes', 'pubsubs', 'stores'], run: null, revision: 0, watched: false }
   const options = { timeout, signal: AbortSignal.timeout(timeout) }
-  const question: ReportRequest = {
-    parts: ['processes', 'pubsubs', 'stores'],
-    run: null,
-    revision: 0,
-    watched: false,
-  }
-
   try {
     const { processes, pubsubs, stores } = await requestReport(cliNode, node, question, options)
     return { names: processes?.names ?? [], pubsubs: pubsubs ?? [], stores: stores ?? [] }

@@ -5,7 +5,7 @@ import { isList } from '../erlang/term/term.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { BeamClient } from '../observe/model/beam-node.ts'
-import { ObserveRequestError, type ObserveRequestOptions, requestReport } from '../observe/model/report-client.ts'
+import { ObserveRequestError, requestReport } from '../observe/model/report-client.ts'
 import type { Report } from '../observe/schema/report.ts'
 import type { Part } from '../observe/schema/requests.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
@@ -37,7 +37,7 @@ export async function nodes(target: string, options: CliNodeOptions): Promise<vo
 
 async function fetchVersions(cliNode: LocalNode, node: string, timeout: number): Promise<Versions> {
   const found = await fetchReport(cliNode, node, [], timeout)
-  return (found?.node ?? (await new BeamClient(cliNode, node, requestOptions(timeout)).identify())).versions
+  return (found?.node ?? (await new BeamClient(cliNode, node, { timeout }).identify())).versions
 }
 
 function formatVersions(versions: Versions | null | undefined): string {
@@ -80,20 +80,10 @@ export async function fetchReports(
 async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Part[], timeout: number) {
   await cliNode.connect(node, { timeout })
   try {
-    return await requestReport(
-      cliNode,
-      node,
-      { parts, run: null, revision: 0, watched: false },
-      requestOptions(timeout),
-    )
+    return await requestReport(cliNode, node, { parts, run: null, revision: 0, watched: false }, { timeout })
   } catch (error) {
     const isAbsent = error instanceof ObserveRequestError && error.state === 'absent'
     if (isAbsent && !internalsOf(cliNode).isOurs(atom(node))) return undefined
     throw error
   }
-}
-
-/** Options for a request that ends only with its timeout. */
-export function requestOptions(timeout: number): ObserveRequestOptions {
-  return { timeout, signal: new AbortController().signal }
 }

@@ -6,9 +6,9 @@ import { systemClock } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
 import { printable, printableWithColors } from '../base/terminal-text.ts'
-import { isAtom } from '../erlang/term/index.ts'
 import * as tsunagi from '../index.ts'
-import { type Observatory, openObservatory } from '../observe/index.ts'
+import { BeamClient } from '../observe/model/beam-node.ts'
+import { requestPage } from '../observe/model/report-client.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { columns } from './output.ts'
 import { protectPrompt } from './prompt.ts'
@@ -169,22 +169,15 @@ async function* readLines(input: NodeJS.ReadStream): AsyncIterable<string> {
 }
 
 function populateContext(server: REPLServer, node: TsunagiNode): void {
-  Object.assign(server.context, tsunagi, {
-    node,
-    nodes: node.nodes.bind(node),
-    connect: node.connect.bind(node),
-    ping: node.ping.bind(node),
-    spawn: node.spawn.bind(node),
-    send: node.send.bind(node),
-    call: node.call.bind(node),
-    cast: node.cast.bind(node),
-    rpc: node.rpc.bind(node),
-  })
+  Object.assign(server.context, tsunagi, { node })
+  for (const name of ['nodes', 'connect', 'ping', 'spawn', 'send', 'call', 'cast', 'rpc'] as const) {
+    server.context[name] = node[name].bind(node)
+  }
 }
 
 /** How long to cache another node's registered names, since every key press can request them. */
 const CACHE_TTL_MS = 3000
-const RPC_TIMEOUT_MS = 1000
+const REQUEST_TIMEOUT_MS = 1000
 /** Maximum number of names to request from another node. */
 const MAX_NAMES = 500
 
@@ -194,7 +187,6 @@ const MAX_NAMES = 500
  */
 export class StringCompletion {
   readonly #node: TsunagiNode
-  #observatory: Observatory | undefined
   readonly #names = new Map<string, { readonly at: number; readonly names: Promise<readonly string[]> }>()
 
   constructor(node: TsunagiNode) {
@@ -216,23 +208,13 @@ export class StringCompletion {
     const known = this.#names.get(node)
     const now = systemClock.now()
     if (known !== undefined && now - known.at < CACHE_TTL_MS) return known.names
-    this.#observatory ??= openObservatory(this.#node)
-    const names = this.#observatory.page({ list: 'names', node, limit: MAX_NAMES }).then(
-      ({ items }) => items,
-      () => this.#namesByRpc(node),
-    )
+    const options = { timeout: REQUEST_TIMEOUT_MS }
+    const names = requestPage(this.#node, node, { list: 'names', limit: MAX_NAMES }, options)
+      .then(({ items }) => items)
+      .catch(() => new BeamClient(this.#node, node, options).names())
+      .catch(() => [])
     this.#names.set(node, { at: now, names })
     return names
-  }
-
-  /** A fallback for BEAM nodes that the observatory has not identified yet. */
-  async #namesByRpc(node: string): Promise<readonly string[]> {
-    try {
-      const answer = await this.#node.rpc(node, 'erlang', 'registered', [], { timeout: RPC_TIMEOUT_MS })
-      return Array.isArray(answer) ? answer.flatMap((name) => (isAtom(name) ? [name.name] : [])) : []
-    } catch {
-      return []
-    }
   }
 }
 

@@ -36,7 +36,7 @@ export class ObserveRequestError extends Error {
 export interface ObserveRequestOptions {
   /** In milliseconds. */
   readonly timeout: number
-  readonly signal: AbortSignal
+  readonly signal?: AbortSignal
 }
 
 /**
