@@ -204,10 +204,10 @@ async function remoteCandidates(position: Position, names: NameSelector): Promis
   }
 
   try {
-    const { withCliNode: withGuest } = await import('./cli-node.ts')
-    const { fetchInventory: inventoryOf } = await import('./inventory.ts')
-    const inventory = await withGuest(target, options, (cliNode, node) =>
-      inventoryOf(cliNode, node, REQUEST_TIMEOUT_MS),
+    const { withCliNode } = await import('./cli-node.ts')
+    const { fetchInventory } = await import('./inventory.ts')
+    const inventory = await withCliNode(target, options, (cliNode, node) =>
+      fetchInventory(cliNode, node, options.timeout),
     )
     const found = names(inventory, position).filter((name) => !/[\s'"`$\\|&;<>()]/.test(name))
     return found.map((value) => ({ value, description: `on ${target}` }))

@@ -66,34 +66,28 @@ export async function sub(target: string, name: string, topic: string, options: 
   const { pattern = false, count = Number.POSITIVE_INFINITY, timeout } = options
   const interrupt = onInterrupt(timeout)
 
-  await withCliNode(
-    target,
-    { ...options, timeout: timeout ?? CONNECT_TIMEOUT_MS },
-    async (cliNode) => {
-      const pubsub = cliNode.pubsub(name)
-      // On stderr, so that stdout has only the messages.
-      pubsub.on('nodeup', (node) => process.stderr.write(`+ ${node}\n`))
-      pubsub.on('nodedown', (node) => process.stderr.write(`- ${node}\n`))
-      for (const node of pubsub.nodes()) process.stderr.write(`+ ${node}\n`)
+  const follow = async (cliNode: TsunagiNode): Promise<void> => {
+    const pubsub = cliNode.pubsub(name)
+    // On stderr, so that stdout has only the messages.
+    pubsub.on('nodeup', (node) => process.stderr.write(`+ ${node}\n`))
+    pubsub.on('nodedown', (node) => process.stderr.write(`- ${node}\n`))
+    for (const node of pubsub.nodes()) process.stderr.write(`+ ${node}\n`)
 
-      const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal })
-      let received = 0
-      for await (const delivery of messages.deliveries()) {
-        const message = valueLine(delivery.message, options)
-        const text = pattern ? `${printable(delivery.topic)} ${message}` : message
-        report(
-          options,
-          { topic: delivery.topic, node: delivery.node, message: valueField(delivery.message, options) },
-          text,
-        )
+    const messages = pubsub.subscribe(topic, { pattern, signal: interrupt.signal })
+    let received = 0
+    for await (const delivery of messages.deliveries()) {
+      const message = valueLine(delivery.message, options)
+      const text = pattern ? `${printable(delivery.topic)} ${message}` : message
+      const data = { topic: delivery.topic, node: delivery.node, message: valueField(delivery.message, options) }
+      report(options, data, text)
 
-        if (++received === count) break
-      }
+      if (++received === count) break
+    }
 
-      if (interrupt.signal.reason === TIMEOUT_REASON && options.count !== undefined && received < count) {
-        throw new TsunagiError('ERR_TIMEOUT', `received ${received} of ${count} messages within ${timeout} ms`)
-      }
-    },
-    { mesh: true, listen: true },
-  ).finally(interrupt.release)
+    if (interrupt.signal.reason === TIMEOUT_REASON && options.count !== undefined && received < count) {
+      throw new TsunagiError('ERR_TIMEOUT', `received ${received} of ${count} messages within ${timeout} ms`)
+    }
+  }
+  const connection = { ...options, timeout: timeout ?? CONNECT_TIMEOUT_MS }
+  await withCliNode(target, connection, follow, { mesh: true, listen: true }).finally(interrupt.release)
 }

@@ -115,9 +115,9 @@ export async function watch(target: string, key: string | undefined, options: Wa
   const request = scope === undefined ? atom('watch') : tuple(atom('watch'), scope)
 
   const follower = (cliNode: TsunagiNode, node: string): Promise<void> =>
-    inProcess(cliNode, (self) => {
-      return interruptible((signal) => follow(self, node, request, options, signal), options.timeout)
-    })
+    inProcess(cliNode, (self) =>
+      interruptible((signal) => follow(self, node, request, options, signal), options.timeout),
+    )
   await withCliNode(target, { ...options, timeout: options.timeout ?? CONNECT_TIMEOUT_MS }, follower)
 }
 
@@ -145,16 +145,11 @@ async function follow(
 }
 
 function printEvent([type, key, ...rest]: readonly Term[], options: OutputOptions): void {
-  if (type === atom('delete')) {
-    report(options, { type: 'delete', key, version: rest[0] }, `${printable(String(key))} deleted`)
-    return
-  }
+  const shown = printable(String(key))
+  if (type === atom('delete')) return report(options, { type: 'delete', key, version: rest[0] }, `${shown} deleted`)
   const [value, version] = rest
-  report(
-    options,
-    { type: 'put', key, value: valueField(value, options), version },
-    `${printable(String(key))} = ${valueLine(value, options)}`,
-  )
+  const data = { type: 'put', key, value: valueField(value, options), version }
+  report(options, data, `${shown} = ${valueLine(value, options)}`)
 }
 
 function withStore(

@@ -188,18 +188,12 @@ export interface TopSample {
  *
  * @param all include the links of all other nodes
  */
-export function takeSample(
-  observatory: Observatory,
-  node: string,
-  cliNode: string,
-  all: boolean,
-  at: number,
-): TopSample {
+export function takeSample(observatory: Observatory, node: string, all: boolean): TopSample {
+  const { self } = observatory
   const seen = observatory.section('nodes').nodes.find(({ name }) => name === node)
-  const links = observatory
-    .section('links')
-    .links.filter(({ from, to }) => from !== cliNode && to !== cliNode && (all || from === node))
-  return { at, node, answer: seen?.answer ?? null, links, busiest: observatory.section('overview').busiest }
+  const isShown = ({ from, to }: LinkView): boolean => from !== self && to !== self && (all || from === node)
+  const links = observatory.section('links').links.filter(isShown)
+  return { at: Date.now(), node, answer: seen?.answer ?? null, links, busiest: observatory.section('overview').busiest }
 }
 
 /** Returns a summary such as `app@127.0.0.1: 2 of 3 connections are up`, or the reason why there is no data. */

@@ -23,10 +23,10 @@ export async function top(target: string, options: TopOptions): Promise<void> {
   await interruptible((signal) => {
     const show = async (cliNode: TsunagiNode, node: string): Promise<void> => {
       await using observatory = openObservatory(cliNode)
-      const sample = (): TopSample => takeSample(observatory, node, cliNode.name, options.all === true, Date.now())
+      const sample = (): TopSample => takeSample(observatory, node, options.all === true)
       await waitForFirstReport(observatory, node, options, signal)
       if (process.stdout.isTTY === true && options.json !== true && options.once !== true) {
-        await showOnScreen({ target, guest: cliNode, sample, options, signal })
+        await showOnScreen(cliNode, target, sample, options, signal)
       } else {
         await print(cliNode, node, sample, options, signal)
       }
@@ -89,37 +89,25 @@ function asText(seen: TopSample, { sort, all = false }: TopOptions): string {
   return [`${formatLocalTime(seen.at)}  ${summary(seen)}`, ...lines, ...busiest, ''].join('\n')
 }
 
-interface ScreenOptions {
-  /** The node as the user entered it, possibly with a port. */
-  readonly target: string
-  readonly guest: TsunagiNode
-  readonly sample: () => TopSample
-  readonly options: TopOptions
-  readonly signal: AbortSignal
-}
-
 const HELP = 'q quit  p pause  s sort  r reverse  ↑↓ scroll'
 
-/** Shows the table full screen until `q` or Ctrl-C. Reconnects if the connection is lost. */
-async function showOnScreen({ target, guest: cliNode, sample, options, signal }: ScreenOptions): Promise<void> {
+/** Shows the table full screen until `q` or Ctrl-C. Reconnects to `target`, which may have a port, if necessary. */
+async function showOnScreen(
+  cliNode: TsunagiNode,
+  target: string,
+  sample: () => TopSample,
+  options: TopOptions,
+  signal: AbortSignal,
+): Promise<void> {
   const paint = paintFor(process.stdout)
-  let { sort } = options
-  let reverse = false
+  const layout = { sort: options.sort, reverse: false, marked: true, from: options.all === true, paint }
   let paused = false
   let seen = sample()
 
   const draw = (): void => {
     const { width } = screen
     const now = paused ? seen.at : Date.now()
-    const [titles = '', ...rows] = table(seen.links, {
-      sort,
-      reverse,
-      marked: true,
-      from: options.all === true,
-      width,
-      now,
-      paint,
-    })
+    const [titles = '', ...rows] = table(seen.links, { ...layout, width, now })
     const lost = cliNode.nodes().includes(seen.node) ? '' : ' – disconnected, reconnecting'
     const title = `${summary(seen)}${lost}${paused ? ' – paused' : `, every ${options.interval / 1000} s`}`
     screen.draw({
@@ -134,10 +122,10 @@ async function showOnScreen({ target, guest: cliNode, sample, options, signal }:
       paused = !paused
     },
     s: () => {
-      sort = SORT_COLUMNS[(SORT_COLUMNS.indexOf(sort) + 1) % SORT_COLUMNS.length] as typeof sort
+      layout.sort = SORT_COLUMNS[(SORT_COLUMNS.indexOf(layout.sort) + 1) % SORT_COLUMNS.length] as SortColumn
     },
     r: () => {
-      reverse = !reverse
+      layout.reverse = !layout.reverse
     },
     up: () => screen.scroll(-1),
     down: () => screen.scroll(1),

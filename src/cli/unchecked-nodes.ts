@@ -42,25 +42,19 @@ export function hasEvidence(observatory: Observatory): boolean {
 /** The problem of a check that has learned nothing about the cluster. */
 export function noEvidence(reason: string): StatusProblem {
   const advice = 'Check that the nodes are running, and name one that reports its state.'
-  return uncheckedProblem('the cluster could not be checked', reason, advice, [], STARTED_AT)
+  return uncheckedProblem('the cluster could not be checked', reason, advice)
 }
 
 /** The problem of a check that had to guess which cluster the user meant. */
 export function ambiguousCluster(): StatusProblem {
   const advice = 'Choose one with TSUNAGI_CLUSTER=NAME, or name one of its nodes.'
-  return uncheckedProblem('this host has several clusters', 'only one was checked', advice, [], STARTED_AT)
+  return uncheckedProblem('this host has several clusters', 'only one was checked', advice)
 }
 
 /** The problem of a check that has reached another cluster than the one in `TSUNAGI_CLUSTER` or `--config`. */
 export function wrongCluster(requested: string, asked: string): StatusProblem {
   const advice = 'Name one of its nodes, or correct TSUNAGI_CLUSTER or the configuration file.'
-  return uncheckedProblem(
-    `cluster ${requested} was not checked`,
-    `${asked} does not belong to it`,
-    advice,
-    [],
-    STARTED_AT,
-  )
+  return uncheckedProblem(`cluster ${requested} was not checked`, `${asked} does not belong to it`, advice)
 }
 
 /** Whether a connection failed because the node has no address that this host can use. */
@@ -105,7 +99,7 @@ export function findUncheckedNodes(observatory: Observatory, relays: readonly Re
     const advice =
       'Check that this host can reach each node, and raise --timeout. A node that is out of file descriptors cannot ' +
       'answer, and logs that. To accept unchecked nodes, pass --allow-unchecked.'
-    return [uncheckedProblem(`${formatList(names, 2)} could not be checked`, reason, advice, names, since)]
+    return [{ ...uncheckedProblem(`${formatList(names, 2)} could not be checked`, reason, advice, names), since }]
   }
   return { expected: summarize(expected), unexpected: summarize(unexpected) }
 }
@@ -113,10 +107,10 @@ export function findUncheckedNodes(observatory: Observatory, relays: readonly Re
 /** The problem of a check whose timeout has expired before its verdict was final. */
 export function unfinishedCheck(): StatusProblem {
   const advice = 'Run the command again, or raise --timeout.'
-  return uncheckedProblem('the check did not finish', 'a possible problem is not ruled out yet', advice, [], STARTED_AT)
+  return uncheckedProblem('the check did not finish', 'a possible problem is not ruled out yet', advice)
 }
 
-function uncheckedProblem(what: string, reason: string, advice: string, nodes: string[], since: number): StatusProblem {
+function uncheckedProblem(what: string, reason: string, advice: string, nodes: string[] = []): StatusProblem {
   return {
     id: ['unchecked', ...nodes].join(' '),
     kind: 'unchecked',
@@ -126,7 +120,7 @@ function uncheckedProblem(what: string, reason: string, advice: string, nodes: s
     reason,
     advice,
     command: null,
-    since,
+    since: STARTED_AT,
     clears: 'when the check completes',
     clearsAt: null,
     nodes,
