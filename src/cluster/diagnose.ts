@@ -10,7 +10,7 @@ import { isList } from '../erlang/term/term.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { checkConnect, dialOnce, LINK_CLOSED_ADVICE } from './diagnosis/connect.ts'
-import { type Check, Checks, checkHost, checkNames, checkPort, findPort } from './diagnosis/find.ts'
+import { type Check, Checks, checkHost, checkNames, checkPort, type Examination, findPort } from './diagnosis/find.ts'
 
 /** The result of {@link diagnose}. */
 export interface Diagnosis {
@@ -58,38 +58,32 @@ export async function diagnose(
     return new TsunagiError('ERR_TIMEOUT', text)
   }
 
-  await withTimeout({ timeout, clock, signal }, timeoutError, (limit) => examine(node, name, peer, checks, limit))
+  const parts = { full: peer.name, alive: peer.name.slice(0, peer.name.indexOf('@')), host: peer.host }
+  const run = (limit: AbortSignal) => examine({ node, peer: parts, checks, signal: limit }, name, peer.port)
+  await withTimeout({ timeout, clock, signal }, timeoutError, run)
   return { node: peer.name, healthy: !checks.failed, checks: checks.complete() }
 }
 
-async function examine(
-  node: LocalNode,
-  address: string,
-  peer: ReturnType<typeof parsePeer>,
-  checks: Checks,
-  signal: AbortSignal,
-): Promise<void> {
-  const { clock } = internalsOf(node)
-  const parts = { full: peer.name, alive: peer.name.slice(0, peer.name.indexOf('@')), host: peer.host }
+/** @param address the peer's name as the caller wrote it, which ends with `fixedPort` if that is set */
+async function examine(exam: Examination, address: string, fixedPort: number | undefined): Promise<void> {
+  const { checks, node, peer } = exam
+  if (!checkNames(exam) || !(await checkHost(exam))) return
 
-  if (!checkNames(node, parts, checks)) return
-  if (!(await checkHost(parts, checks, clock, signal))) return
-
-  const port = peer.port ?? (await findPort(node, parts, checks, signal))
+  const port = fixedPort ?? (await findPort(exam))
   if (port === undefined) return
 
   const endpoint = { host: peer.host, port }
-  if (!(await checkPort(endpoint, checks, clock, signal))) return
+  if (!(await checkPort(exam, endpoint))) return
 
   const dialErrors = new Map<string, Error>()
   const onConnectFailed = (other: string, error: Error): void => void dialErrors.set(other, error)
   node.on('connect-failed', onConnectFailed)
   try {
-    if (!(await checkConnect(node, address, peer.name, endpoint, checks, signal))) return
+    if (!(await checkConnect(exam, address, endpoint))) return
 
-    await checkTicks(node, peer.name, checks, signal)
-    if (!checks.failed) await checkExposure(node, peer, checks, signal)
-    await checkMesh(node, peer.name, dialErrors, checks, signal)
+    await checkTicks(exam)
+    if (!checks.failed) await checkExposure(exam)
+    await checkMesh(exam, dialErrors)
   } finally {
     node.off('connect-failed', onConnectFailed)
   }
@@ -105,23 +99,17 @@ const MAX_LISTED_NODES = 20
  * Checks network exposure: whether a link to another machine is encrypted, and whether other machines can list the
  * nodes in this machine's EPMD.
  */
-export async function checkExposure(
-  node: LocalNode,
-  peer: { readonly name: string; readonly host: string },
-  checks: Checks,
-  signal: AbortSignal,
-): Promise<void> {
+async function checkExposure({ checks, node, peer, signal }: Examination): Promise<void> {
   const epmd = await inspectLocalEpmd(node, signal)
 
-  const link = internalsOf(node).linkTo(atom(peer.name))
-  if (link === undefined)
-    return void checks.add({ step: 'exposure', status: 'skipped', message: 'the link has closed' })
+  const link = internalsOf(node).linkTo(atom(peer.full))
+  if (link === undefined) return checks.skip('exposure', 'the link has closed')
 
   const isEncrypted = link.tls !== undefined
   const isLocal = isOnThisMachine(link)
   const protection = isEncrypted ? 'is encrypted' : isLocal ? 'does not leave this machine' : 'is not encrypted'
   const message = [`the link ${protection}`, epmd.message].filter((part) => part !== undefined).join('; ')
-  const warn = (advice: string): void => void checks.add({ step: 'exposure', status: 'warning', message, advice })
+  const warn = (advice: string): void => void checks.warn('exposure', message, advice)
 
   if (!isEncrypted && !isLocal) {
     warn('Anyone on the network can read and modify the messages. Use a trusted network, or TLS on all nodes.')
@@ -134,10 +122,7 @@ export async function checkExposure(
 }
 
 /** Returns the names in this machine's EPMD, and whether other machines can query it. */
-async function inspectLocalEpmd(
-  node: LocalNode,
-  signal: AbortSignal,
-): Promise<{ readonly open: boolean; readonly message?: string }> {
+async function inspectLocalEpmd(node: LocalNode, signal: AbortSignal): Promise<{ open: boolean; message?: string }> {
   const { epmd, clock } = internalsOf(node)
   if (epmd === undefined) return { open: false }
   const names = await epmdDirectory(epmd, clock, signal)
@@ -165,7 +150,7 @@ const TICKS_PER_TICK_TIME = 4
  * sends a tick every quarter of the peer's tick time. The two values may therefore differ, but by less than a factor of
  * four.
  */
-export async function checkTicks(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
+async function checkTicks({ checks, node, peer: { full: name }, signal }: Examination): Promise<void> {
   const ours = internalsOf(node).netTickTime
   let theirs: number | undefined
   try {
@@ -174,10 +159,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
     signal.throwIfAborted()
   }
 
-  if (theirs === undefined) {
-    checks.add({ step: 'ticks', status: 'skipped', message: `${name} does not report its tick time` })
-    return
-  }
+  if (theirs === undefined) return checks.skip('ticks', `${name} does not report its tick time`)
 
   const both = `the tick time is ${ours / 1000} s here and ${theirs / 1000} s there`
   const [less, more] = [Math.min(ours, theirs), Math.max(ours, theirs)]
@@ -185,7 +167,7 @@ export async function checkTicks(node: LocalNode, name: string, checks: Checks, 
 
   const message = `${both}, so the link can close when it is idle (net_tick_timeout)`
   const advice = 'Set netTickTime (ms) on this node, or net_ticktime (s) on the peer, so that the two values are close.'
-  checks.add({ step: 'ticks', status: 'warning', message, advice })
+  checks.warn('ticks', message, advice)
 }
 
 /**
@@ -201,16 +183,12 @@ function parseTickTime(answer: Term): number | undefined {
  * Checks that a visible node can reach every node in the cluster it joins. If it cannot, `global` takes it out of the
  * cluster, which may happen before this check can ask the peer for its nodes.
  */
-async function checkMesh(
-  node: LocalNode,
-  name: string,
-  dialErrors: DialErrors,
-  checks: Checks,
-  signal: AbortSignal,
-): Promise<void> {
+async function checkMesh(exam: Examination, dialErrors: DialErrors): Promise<void> {
+  const { checks, node, signal } = exam
+  const name = exam.peer.full
   const skip = (message: string): void => {
-    if (node.nodes().includes(name)) checks.add({ step: 'mesh', status: 'skipped', message })
-    else checks.fail('mesh', explainClosedLink(node, name, dialErrors))
+    if (node.nodes().includes(name)) checks.skip('mesh', message)
+    else checks.fail('mesh', explainClosedLink(exam, dialErrors))
   }
   if (!internalsOf(node).visible) return skip('this node is hidden, so `global` ignores it')
   if (!node.nodes('visible').includes(name)) return skip(`${name} is hidden, so \`global\` ignores it`)
@@ -226,36 +204,28 @@ async function checkMesh(
 
   const others = theirs.filter((other) => other !== node.name)
   const unconnected = others.filter((other) => !node.nodes().includes(other))
-  const outcomes = await Promise.all(
-    unconnected
-      .slice(0, MAX_LISTED_NODES)
-      .map(async (other) => ({ other, outcome: await dialOnce(node, { name: other }, signal) })),
-  )
-
-  const unreached = outcomes.flatMap(({ other, outcome }) => {
+  const describeFailure = async (other: string): Promise<string[]> => {
+    const outcome = await dialOnce(node, { name: other }, signal)
     if (outcome.is === 'connected') return []
     return [`${other} (${outcome.is === 'failed' ? outcome.error.message : outcome.is})`]
-  })
+  }
+  const unreached = (await Promise.all(unconnected.slice(0, MAX_LISTED_NODES).map(describeFailure))).flat()
 
   if (unreached.length === 0)
     return void checks.ok('mesh', `this node is also connected to all of its ${others.length} other nodes`)
 
   const message = `it is connected to nodes that this node cannot reach: ${unreached.join('; ')}`
-  checks.add({ step: 'mesh', status: 'warning', message, advice: UNREACHABLE_NODES_ADVICE })
+  checks.warn('mesh', message, UNREACHABLE_NODES_ADVICE)
 }
 
 const UNREACHABLE_NODES_ADVICE =
   'Make all of them reachable, or run this node hidden (the default). Otherwise `global` closes its links ' +
   'in order to prevent overlapping partitions.'
 
-function explainClosedLink(
-  node: LocalNode,
-  name: string,
-  dialErrors: DialErrors,
-): { readonly message: string; readonly advice: string } {
+function explainClosedLink({ node, peer }: Examination, dialErrors: DialErrors): Pick<Check, 'message' | 'advice'> {
   const message = 'the link closed during the diagnosis'
   const unreached = [...dialErrors]
-    .filter(([other]) => other !== name && !node.nodes().includes(other))
+    .filter(([other]) => other !== peer.full && !node.nodes().includes(other))
     .map(([other, error]) => `${other} (${error.message})`)
   if (!internalsOf(node).visible || unreached.length === 0) return { message, advice: LINK_CLOSED_ADVICE }
 

@@ -71,8 +71,13 @@ export class Checks {
     return false
   }
 
-  add(check: Check): void {
-    this.list.push(check)
+  warn(step: Step, message: string, advice: string): true {
+    this.list.push({ step, status: 'warning', message, advice })
+    return true
+  }
+
+  skip(step: Step, message: string): void {
+    this.list.push({ step, status: 'skipped', message })
   }
 
   get failed(): boolean {
@@ -89,6 +94,18 @@ export class Checks {
   }
 }
 
+/** One run of a diagnosis. */
+export interface Examination {
+  readonly node: LocalNode
+  readonly peer: NodeName
+  readonly checks: Checks
+  readonly signal: AbortSignal
+}
+
+function stepLimits({ checks, node, signal }: Examination, maxMs = STEP_TIMEOUT_MS): StepLimits {
+  return { clock: internalsOf(node).clock, signal, timeout: checks.stepTimeout(maxMs) }
+}
+
 /** A host and port to connect to. */
 export interface ProbeTarget {
   readonly host: string
@@ -96,7 +113,7 @@ export interface ProbeTarget {
 }
 
 /** Checks that the two names are compatible. OTP never connects a long name to a short name, or a node to itself. */
-export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boolean {
+export function checkNames({ checks, node, peer }: Examination): boolean {
   const { name: self } = internalsOf(node)
   if (self.full === peer.full) {
     const advice = 'Connect to a different node, or start this node with a different name.'
@@ -112,25 +129,18 @@ export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boo
 }
 
 /** Checks that this machine can resolve the host name. */
-export async function checkHost(
-  { host }: NodeName,
-  checks: Checks,
-  clock: Clock,
-  signal: AbortSignal,
-): Promise<boolean> {
+export async function checkHost(exam: Examination): Promise<boolean> {
+  const { checks, signal } = exam
+  const { host } = exam.peer
   if (isIP(host) !== 0) return checks.ok('host', `${host} is an IP address`)
 
   try {
-    const limits = { timeout: checks.stepTimeout(STEP_TIMEOUT_MS), clock, signal }
-    const late = (): Error => Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
-    const addresses = (await withTimeout(limits, late, (signal) => resolveHost(host, signal))).map(
-      ({ address }) => address,
-    )
+    const found = await withTimeout(stepLimits(exam), timedOut, (limit) => resolveHost(host, limit))
+    const addresses = found.map(({ address }) => address)
     const message = `${host} resolves to ${addresses.join(', ')}`
     if (isLoopbackHost(host) || !addresses.some(isLoopbackHost)) return checks.ok('host', message)
     const advice = 'This address only works on this machine. Other machines need another entry (see /etc/hosts).'
-    checks.add({ step: 'host', status: 'warning', message, advice })
-    return true
+    return checks.warn('host', message, advice)
   } catch (error) {
     signal.throwIfAborted()
     const { code } = error as NodeJS.ErrnoException
@@ -141,12 +151,7 @@ export async function checkHost(
 }
 
 /** Asks the peer's EPMD for its port. */
-export async function findPort(
-  node: LocalNode,
-  peer: NodeName,
-  checks: Checks,
-  signal: AbortSignal,
-): Promise<number | undefined> {
+export async function findPort({ checks, node, peer, signal }: Examination): Promise<number | undefined> {
   const { clock, epmd } = internalsOf(node)
   const { alive, host } = peer
   if (epmd === undefined) {
@@ -184,41 +189,36 @@ export async function findPort(
 }
 
 /** Checks that something is listening on the port. */
-export async function checkPort(
-  endpoint: ProbeTarget,
-  checks: Checks,
-  clock: Clock,
-  signal: AbortSignal,
-): Promise<boolean> {
-  const { host, port } = endpoint
-  const reached = await probeTcp(host, port, { clock, signal, timeout: checks.stepTimeout(STEP_TIMEOUT_MS) })
-  if ('address' in reached) return checks.ok('port', `${reached.address} accepts connections on port ${port}`)
-  const where = `${host}, port ${port}`
-  const { code: cause = '' } = reached.failure
-  return checks.fail('port', knownPortProblems(where)[cause] ?? unreachableProblem(where, cause))
+export async function checkPort(exam: Examination, { host, port }: ProbeTarget): Promise<boolean> {
+  const socket = connectTcp({ host, port, autoSelectFamily: true })
+  const reached = await probe<string | NodeJS.ErrnoException>(socket, stepLimits(exam), timedOut, (resolve) => {
+    socket.once('connect', () => resolve(socket.remoteAddress ?? host))
+    socket.once('error', resolve)
+  })
+  if (typeof reached === 'string') return exam.checks.ok('port', `${reached} accepts connections on port ${port}`)
+  return exam.checks.fail('port', portProblem(`${host}, port ${port}`, reached.code))
 }
 
 type Problem = Pick<Check, 'message' | 'advice' | 'code'>
 
-const knownPortProblems = (where: string): Readonly<Record<string, Problem>> => ({
-  ECONNREFUSED: {
-    message: `nothing listens on ${where}`,
-    advice:
-      'The node has just stopped, listens on a different address (inet_dist_use_interface), or a firewall refuses the connection.',
-    code: 'ERR_CONNECT_REFUSED',
-  },
-  ETIMEDOUT: {
-    message: `${where} does not answer`,
-    advice:
+function portProblem(where: string, cause = ''): Problem {
+  if (cause === 'ECONNREFUSED') {
+    const advice =
+      'The node has just stopped, listens on a different address (inet_dist_use_interface), or a firewall refuses the connection.'
+    return { message: `nothing listens on ${where}`, advice, code: 'ERR_CONNECT_REFUSED' }
+  }
+  if (cause === 'ETIMEDOUT') {
+    const advice =
       'A firewall is probably blocking the port. Nodes use a random port unless you set a range: inet_dist_listen_min and _max, ' +
-      'or TSUNAGI_PORTS in Tsunagi.',
-    code: 'ERR_CONNECT_TIMEOUT',
-  },
-})
-
-function unreachableProblem(where: string, cause: string): Problem {
+      'or TSUNAGI_PORTS in Tsunagi.'
+    return { message: `${where} does not answer`, advice, code: 'ERR_CONNECT_TIMEOUT' }
+  }
   const advice = 'Check the network and its routes.'
   return { message: `${where} is unreachable (${cause})`, advice, code: 'ERR_CONNECT_HOST' }
+}
+
+function timedOut(): Error {
+  return Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
 }
 
 function nameKind(host: string): 'long' | 'short' {
@@ -227,28 +227,14 @@ function nameKind(host: string): 'long' | 'short' {
 
 /** Timeout for a DNS lookup, an EPMD request, or one TCP connection attempt. */
 const STEP_TIMEOUT_MS = 5_000
+/** Timeout for identifying which other protocol a port speaks. */
+const PROBE_TIMEOUT_MS = 3_000
 
-/** The result of opening a connection. */
-export type TcpProbeResult = { readonly address: string } | { readonly failure: NodeJS.ErrnoException }
-
-/** Options for a probe. */
-export interface ProbeOptions {
+interface StepLimits {
   readonly clock: Clock
   readonly signal: AbortSignal
   /** In milliseconds. */
   readonly timeout: number
-}
-
-/**
- * Opens a TCP connection and closes it again. Fails with `ETIMEDOUT` after `timeout`. Rejects with the signal's reason.
- */
-export async function probeTcp(host: string, port: number, options: ProbeOptions): Promise<TcpProbeResult> {
-  const socket = connectTcp({ host, port, autoSelectFamily: true })
-  const late = () => ({ failure: Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' }) })
-  return await probe<TcpProbeResult>(socket, options, late, (resolve) => {
-    socket.once('connect', () => resolve({ address: socket.remoteAddress ?? host }))
-    socket.once('error', (failure) => resolve({ failure }))
-  })
 }
 
 /** Protocols, other than plain Erlang distribution, that a probe can detect. */
@@ -259,9 +245,10 @@ export type OtherProtocol = 'HTTP' | 'HTTPS' | 'TLS'
  * signal's reason.
  */
 export async function detectProtocol(
+  exam: Examination,
   { host, port }: ProbeTarget,
-  options: ProbeOptions,
 ): Promise<OtherProtocol | undefined> {
+  const options = stepLimits(exam, PROBE_TIMEOUT_MS)
   // `node:tls` is slow to load, so it is imported lazily. The probe does not need to verify the certificate.
   const { connect: connectTls } = await import('node:tls')
   const [isHttp, tls] = await Promise.all([
@@ -276,14 +263,14 @@ export async function detectProtocol(
  * Whether the peer responds to an HTTP request, or undefined if no connection was established. A TLS alert during the
  * handshake returns false, because it proves that the peer speaks TLS.
  */
-async function answersHttp(
+function answersHttp(
   socket: Socket,
   ready: 'connect' | 'secureConnect',
-  options: ProbeOptions,
+  limits: StepLimits,
 ): Promise<boolean | undefined> {
   let answers: boolean | undefined
   const late = () => answers
-  return await probe(socket, options, late, (resolve) => {
+  return probe(socket, limits, late, (resolve) => {
     socket.once(ready, () => {
       answers = false
       socket.write('HEAD / HTTP/1.0\r\n\r\n')
@@ -297,13 +284,13 @@ async function answersHttp(
 /** Returns the value that `watch` resolves with, or the result of `late()` on timeout. Destroys the socket. */
 async function probe<T>(
   socket: Socket,
-  { clock, signal, timeout }: ProbeOptions,
+  limits: StepLimits,
   late: () => T,
   watch: (resolve: (value: T) => void) => void,
 ): Promise<T> {
   const expired = new Error('the probe took too long')
   try {
-    return await withTimeout({ timeout, clock, signal }, () => expired, new Promise<T>(watch))
+    return await withTimeout(limits, () => expired, new Promise<T>(watch))
   } catch (error) {
     if (error !== expired) throw error
     return late()

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
+import { checkNodeName } from '../../../src/base/node-name.ts'
 import { adviceByCode, checkConnect } from '../../../src/cluster/diagnosis/connect.ts'
 import { Checks, type Step } from '../../../src/cluster/diagnosis/find.ts'
 import { ConnectError } from '../../../src/erlang/link/errors.ts'
@@ -34,7 +35,8 @@ it('reports each handshake error at its step with advice, and the earlier steps 
       return 'pang'
     })
     const checks = new Checks(systemClock, 60_000)
-    expect(await checkConnect(node, PEER, PEER, endpoint, checks, new AbortController().signal)).toBe(false)
+    const exam = { node, peer: checkNodeName(PEER, 'peer'), checks, signal: new AbortController().signal }
+    expect(await checkConnect(exam, PEER, endpoint)).toBe(false)
 
     const step = STEP_BY_CODE[code] ?? 'protocol'
     expect(checks.list).toMatchObject([
