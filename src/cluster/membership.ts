@@ -16,7 +16,10 @@ export class Membership {
   readonly #internals: NodeInternals
   readonly #reports: TopologyReports
   #connections: TopologyConnections
-  readonly #lost: LostNodes
+  /** How long a node must be missing before it is pruned, or `Infinity`. */
+  #pruneAfterMs: number
+  /** The nodes that are waiting to be pruned, with the time each was lost. */
+  readonly #lostAt = new Map<string, number>()
   #found: ReadonlyMap<string, FoundNode> = new Map()
   /** True until `#connections` has received the nodes found so far. */
   #fresh = true
@@ -30,7 +33,7 @@ export class Membership {
     this.#internals = internals
     this.#reports = reports
     this.#connections = connections
-    this.#lost = new LostNodes(pruneAfter, internals.limits.topologyNames)
+    this.#pruneAfterMs = pruneAfter
   }
 
   get names(): string[] {
@@ -42,12 +45,15 @@ export class Membership {
    * undefined if there is nothing to prune.
    */
   pruneIn(retryMs: number): number | undefined {
-    return this.#lost.nextIn(this.#internals.clock.now(), retryMs)
+    const now = this.#internals.clock.now()
+    const waits = Array.from(this.#lostAt.values(), (since) => since + this.#pruneAfterMs - now)
+    return waits.length === 0 ? undefined : waits.map((ms) => (ms > 0 ? ms : retryMs)).reduce((a, b) => Math.min(a, b))
   }
 
   /** Sets how long a node must be missing before it is pruned, in ms. */
   prune(after: number): void {
-    this.#lost.prune(after)
+    this.#pruneAfterMs = after
+    if (after === Number.POSITIVE_INFINITY) this.#lostAt.clear()
   }
 
   /** Switches to another `TopologyConnections` implementation, starting with the next answer. */
@@ -74,9 +80,11 @@ export class Membership {
     for (const [name, { port }] of this.#found) {
       const known = before.get(name)
       if (fresh || known === undefined || known.port !== port) changed.add(name)
-      this.#lost.delete(name)
+      this.#lostAt.delete(name)
     }
-    for (const name of gone) this.#lost.add(name, now)
+    if (this.#pruneAfterMs !== Number.POSITIVE_INFINITY) {
+      for (const name of gone) setLatest(this.#lostAt, name, now, this.#internals.limits.topologyNames)
+    }
 
     // Started before the events are emitted, because a listener may pause or close the topology.
     const applied = this.#connections.apply({ nodes: this.#found, changed, gone, immediate }, signal)
@@ -110,12 +118,13 @@ export class Membership {
     const pruned: string[] = []
     const failed: FailedNode[] = []
 
-    for (const node of this.#lost.due(clock.now())) {
+    const due = [...this.#lostAt].filter(([, since]) => clock.now() - since >= this.#pruneAfterMs)
+    for (const [node] of due) {
       signal.throwIfAborted()
       const startedAt = clock.now()
       try {
         const outcome = await this.#connections.cut(node, signal)
-        if (outcome !== 'wanted') this.#lost.delete(node)
+        if (outcome !== 'wanted') this.#lostAt.delete(node)
         if (outcome !== 'cut') continue
         pruned.push(node)
         this.#reports.ended('disconnect', node, clock.now() - startedAt)
@@ -126,48 +135,5 @@ export class Membership {
       }
     }
     return { pruned, failed }
-  }
-}
-
-/** The nodes that a topology no longer discovers, with the time each was lost. */
-class LostNodes {
-  #pruneAfterMs: number
-  readonly #max: number
-  readonly #lostAt = new Map<string, number>()
-
-  /** `after` is the pruning delay in ms, or `Infinity`. Beyond `max` nodes, the oldest entries are evicted. */
-  constructor(after: number, max: number) {
-    this.#pruneAfterMs = after
-    this.#max = max
-  }
-
-  add(name: string, now: number): void {
-    if (this.#pruneAfterMs === Number.POSITIVE_INFINITY) return
-    setLatest(this.#lostAt, name, now, this.#max)
-  }
-
-  delete(name: string): void {
-    this.#lostAt.delete(name)
-  }
-
-  /** The nodes that can be pruned now. They stay in the list until they are deleted. */
-  due(now: number): string[] {
-    return [...this.#lostAt].filter(([, since]) => now - since >= this.#pruneAfterMs).map(([name]) => name)
-  }
-
-  /** Time in ms until the next node is due, or `retryMs` if one is overdue. Undefined if the list is empty. */
-  nextIn(now: number, retryMs: number): number | undefined {
-    let next: number | undefined
-    for (const since of this.#lostAt.values()) {
-      const wait = since + this.#pruneAfterMs - now
-      next = Math.min(next ?? Number.POSITIVE_INFINITY, wait > 0 ? wait : retryMs)
-    }
-    return next
-  }
-
-  /** Sets the pruning delay, in ms. */
-  prune(after: number): void {
-    this.#pruneAfterMs = after
-    if (after === Number.POSITIVE_INFINITY) this.#lostAt.clear()
   }
 }

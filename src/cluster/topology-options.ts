@@ -11,7 +11,7 @@ import {
   resolveOptions,
   string,
 } from '../base/options.ts'
-import type { Answer, FoundNode, Strategy, StrategyContext } from './strategy.ts'
+import type { Answer, FoundNode, PullStrategy, Strategy, StrategyContext } from './strategy.ts'
 
 /**
  * The context of `connect`, `disconnect` and `list`. The signal aborts when the call has timed out or the topology was
@@ -122,12 +122,7 @@ export function sameOptions(a: TopologyOptions, b: TopologyOptions): boolean {
 }
 
 function checkStrategy(given: unknown, option: string): Strategy {
-  if (typeof given === 'function') {
-    return {
-      name: given.name === '' ? 'custom' : given.name,
-      discover: given as Extract<Strategy, { discover: unknown }>['discover'],
-    }
-  }
+  if (typeof given === 'function') return { name: given.name || 'custom', discover: given as PullStrategy['discover'] }
   const what = 'a strategy such as localEpmd(), or a function that returns node names'
   const value = instance<Strategy>(given, option, what, (it) => 'discover' in it !== 'watch' in it)
   string(value.name, `${option}.name`)
