@@ -5,7 +5,7 @@ import { isRetryQueued, lastSlowFailure } from '../base/resolve-host.ts'
 import { withTimeout } from '../base/wait.ts'
 import { type ResolvedPeers, resolveAddresses } from '../erlang/peers/own-address.ts'
 import type { ListedHost } from '../node/bootstrap.ts'
-import { type EpmdAnswer, type EpmdFilter, EpmdHosts } from './strategies/epmd.ts'
+import { type EpmdAnswer, type EpmdFilter, EpmdHosts, mergeAnswers } from './strategies/epmd.ts'
 import { combinedError } from './strategies/staggered-race.ts'
 import type { PartialAnswer, StrategyContext } from './strategy.ts'
 
@@ -54,13 +54,12 @@ export class ListedPeers {
     if (answers.length === 0 && gaps.length > 0) throw combinedError(gaps)
     if (timeouts.length === 0) this.#reportSelf(context, resolved)
 
-    const nodes = answers.flatMap((it) => it.nodes)
-    const failures = answers.flatMap((it) => it.errors)
+    const { errors: failures, nodes, whole } = mergeAnswers(answers)
     const errors = [...gaps, ...failures]
     // A node that has found nobody must keep waiting for its cluster, so it gets no answer rather than a partial one.
     const isStillAlone = timeouts.length > 0 && nodes.every(({ name }) => name === context.self.full)
     if (isStillAlone || (answers.length > 0 && failures.length === answers.length)) throw combinedError(errors)
-    return { nodes, errors, whole: gaps.length === 0 && answers.every((it) => it.whole) }
+    return { nodes, errors, whole: gaps.length === 0 && whole === true }
   }
 
   async #searchAll(context: StrategyContext, timeoutMs: number): Promise<PeerSearch[]> {
@@ -75,7 +74,7 @@ export class ListedPeers {
         return false
       }
       const epmd = getOrAdd(this.#epmds, host, () => new EpmdHosts(accepts))
-      return getOrAdd(queries, host, () => epmd.query(context, [{ host, port: undefined }]))
+      return getOrAdd(queries, host, () => epmd.query(context, [{ host }]))
     }
 
     let hasEnded = false

@@ -35,6 +35,15 @@ export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logg
   return childLogger(logger, `topology ${topology}`, { topology })
 }
 
+/** Returns a function that logs its first message as a warning, and the others at debug level. */
+export function warnOnlyOnce(context: Pick<StrategyContext, 'logger' | 'topology'>): Logger['warn'] {
+  let hasWarned = false
+  return (data, message) => {
+    topologyLogger(context)[hasWarned ? 'debug' : 'warn'](data, message)
+    hasWarned = true
+  }
+}
+
 /** Reports the actions of a topology to the log, to listeners, to `events()` and on `node:diagnostics_channel`. */
 export class TopologyReports {
   readonly #topology: string

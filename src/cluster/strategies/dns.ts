@@ -1,13 +1,23 @@
 import { Resolver, type SrvRecord } from 'node:dns'
 import { isIP } from 'node:net'
 import { OptionError } from '../../base/errors.ts'
-import { boolean, integer, oneOf, type Resolved, required, resolveOptions, string } from '../../base/options.ts'
+import {
+  boolean,
+  type Check,
+  integer,
+  listOf,
+  oneOf,
+  type Resolved,
+  required,
+  resolveOptions,
+  string,
+} from '../../base/options.ts'
 import { hasWildcard } from '../../base/wildcard.ts'
-import type { FoundNode, PartialAnswer, PullStrategy, StrategyContext } from '../strategy.ts'
+import type { FoundNode, PullStrategy, StrategyContext } from '../strategy.ts'
 import { A, AAAA, DnsLookup, type DnsSettings, type Records, type RecordType } from './dns-lookup.ts'
 import { HOST_TIMEOUT_MS, nodeNameHost } from './epmd.ts'
 import { BasenamePatterns } from './epmd-patterns.ts'
-import { combinedError } from './staggered-race.ts'
+import { combinedError, mapConcurrently } from './staggered-race.ts'
 
 /** Options for {@link dns}. */
 export interface DnsOptions extends CommonDnsOptions {
@@ -58,12 +68,16 @@ export function dns(options: DnsOptions): PullStrategy {
 
       const nodes = found.records.map((address) => ({ name: `${basename}@${address}` }))
       if (names === 'ip') return { records: nodes, errors: found.errors }
-      const named = await queryAll(found.records, (address) => reverse(lookup, address, basename, context))
+      const named = await queryAll(found.records, async (address) => {
+        const [first] = (await lookup.reverseLookup(address)).toSorted()
+        return {
+          records: first === undefined ? [] : [{ name: `${basename}@${nodeNameHost(first, host)}` }],
+          errors: [],
+        }
+      })
       return { records: named.records, errors: [...found.errors, ...named.errors] }
     })
-    if (port === undefined) return answer
-    const nodes = answer.records.map((node) => ({ ...node, port }))
-    return { ...answer, nodes, records: nodes }
+    return port === undefined ? answer : { ...answer, records: answer.records.map((node) => ({ ...node, port })) }
   })
 }
 
@@ -82,7 +96,7 @@ const MIN_EPMD_TIMEOUT_MS = 750
 function dnsStrategy(
   name: string,
   settings: DnsSettings,
-  find: (lookup: DnsLookup, context: StrategyContext) => Promise<PartialAnswer & Records<FoundNode>>,
+  find: (lookup: DnsLookup, context: StrategyContext) => Promise<Records<FoundNode>>,
 ): PullStrategy {
   const patterns = new BasenamePatterns()
   return {
@@ -90,7 +104,7 @@ function dnsStrategy(
     async discover(context) {
       const startedAt = context.clock.now()
       const found = await DnsLookup.run(settings, context, (lookup) => find(lookup, context))
-      if (!found.records.some((node) => hasWildcard(node.name))) return found
+      if (!found.records.some((node) => hasWildcard(node.name))) return { nodes: found.records, errors: found.errors }
 
       const timeoutMs = Math.max(HOST_TIMEOUT_MS - Math.round(context.clock.now() - startedAt), MIN_EPMD_TIMEOUT_MS)
       const { nodes, errors, whole } = await patterns.expand(context, found.records, timeoutMs)
@@ -98,16 +112,6 @@ function dnsStrategy(
       return { nodes, errors: [...found.errors, ...errors], whole: whole === true && found.errors.length === 0 }
     },
   }
-}
-
-async function reverse(
-  lookup: DnsLookup,
-  address: string,
-  basename: string,
-  { self }: StrategyContext,
-): Promise<Records<FoundNode>> {
-  const [host] = [...(await lookup.reverseLookup(address))].sort()
-  return { records: host === undefined ? [] : [{ name: `${basename}@${nodeNameHost(host, self.host)}` }], errors: [] }
 }
 
 /** Options for {@link dnsSrv}. */
@@ -167,38 +171,21 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
   })
 }
 
-/** Maximum number of items that are queried concurrently. */
-const MAX_CONCURRENT_QUERIES = 16
-
 /** Above this number, errors are combined into one. */
 const MAX_ERRORS = 10
 
 /** Runs `ask` for each item and merges the results. Rejects only if every item fails. */
-export async function queryAll<I>(
+async function queryAll<I>(
   items: readonly I[],
   ask: (item: I) => Promise<Records<FoundNode>>,
-): Promise<PartialAnswer & Records<FoundNode>> {
-  const outcomes: (Records<FoundNode> | undefined)[] = items.map(() => undefined)
+): Promise<Records<FoundNode>> {
   const errors: Error[] = []
-  const queue = items.entries()
-
-  const work = async (): Promise<void> => {
-    for (const [i, item] of queue) {
-      try {
-        outcomes[i] = await ask(item)
-      } catch (error) {
-        errors.push(error as Error)
-      }
-    }
-  }
-  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_QUERIES, items.length) }, work))
-
+  const outcomes = await mapConcurrently(items, (item) => ask(item).catch((error: Error) => void errors.push(error)))
   if (errors.length === items.length && items.length > 0) throw combinedError(errors)
 
   const answered = outcomes.filter((it) => it !== undefined)
-  const records = answered.flatMap((it) => it.records)
   const all = [...errors, ...answered.flatMap((it) => it.errors)]
-  return { nodes: records, records, errors: all.length > MAX_ERRORS ? [combinedError(all)] : all }
+  return { records: answered.flatMap((it) => it.records), errors: all.length > MAX_ERRORS ? [combinedError(all)] : all }
 }
 
 /** A name to look up, with its own `basename`. */
@@ -244,8 +231,8 @@ const RULES = {
   query: [checkQueries, required],
   basename: [basename],
   types: [checkTypes, [A, AAAA]],
-  servers: [checkServers],
-  search: [checkSearch],
+  servers: [nonEmptyListOf(checkServer)],
+  search: [listOf((value, option) => domain(value, option).replace(/\.$/, ''), 'a list of domains')],
   ndots: [integer(0, 15)],
   timeout: [integer(1, 600_000, 'milliseconds'), 4000],
 } as const
@@ -273,30 +260,25 @@ function checkQuery(value: unknown, option: string): Resolved<typeof QUERY> {
 }
 
 function checkTypes(types: unknown): readonly RecordType<string>[] {
-  const wanted = list(types, 'types').map((type, i) => oneOf('A', 'AAAA')(type, `types[${i}]`))
+  const wanted = nonEmptyListOf(oneOf('A', 'AAAA'))(types, 'types')
   return [A, AAAA].filter(({ type }) => wanted.some((it) => it === type))
 }
 
-function checkServers(value: unknown): readonly string[] {
-  const servers = list(value, 'servers').map((server, i) => string(server, `servers[${i}]`))
-  for (const [i, server] of servers.entries()) {
-    try {
-      new Resolver().setServers([server])
-    } catch {
-      throw new OptionError(`servers[${i}]`, server, 'an IP address, or one with a port such as "10.0.0.2:5353"')
-    }
+function checkServer(value: unknown, option: string): string {
+  const server = string(value, option)
+  try {
+    new Resolver().setServers([server])
+    return server
+  } catch {
+    throw new OptionError(option, server, 'an IP address, or one with a port such as "10.0.0.2:5353"')
   }
-  return servers
 }
 
-function checkSearch(value: unknown): readonly string[] {
-  if (!Array.isArray(value)) throw new OptionError('search', value, 'a list of domains')
-  return value.map((it: unknown, i) => domain(it, `search[${i}]`).replace(/\.$/, ''))
-}
-
-function list(value: unknown, option: string): readonly unknown[] {
-  if (!Array.isArray(value) || value.length === 0) throw new OptionError(option, value, 'a list that is not empty')
-  return value
+function nonEmptyListOf<T>(check: Check<T>): Check<readonly T[]> {
+  return (value, option) => {
+    if (!Array.isArray(value) || value.length === 0) throw new OptionError(option, value, 'a list that is not empty')
+    return listOf(check)(value, option)
+  }
 }
 
 function domain(value: unknown, option: string): string {

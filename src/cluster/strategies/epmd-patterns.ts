@@ -1,7 +1,9 @@
+import { groupBy } from '../../base/maps.ts'
+import { hostOf } from '../../base/node-name.ts'
 import { pause } from '../../base/wait.ts'
 import { hasWildcard, wildcardMatcher } from '../../base/wildcard.ts'
 import type { FoundNode, PartialAnswer, StrategyContext } from '../strategy.ts'
-import { EpmdHosts } from './epmd.ts'
+import { EpmdHosts, mergeAnswers } from './epmd.ts'
 
 /** How often {@link BasenamePatterns.follow} asks the EPMDs again, because they do not report changes. */
 const POLL_INTERVAL_MS = 5000
@@ -18,30 +20,18 @@ export class BasenamePatterns {
    * @param timeoutMs how long each host has to respond
    */
   async expand(context: StrategyContext, found: readonly FoundNode[], timeoutMs?: number): Promise<PartialAnswer> {
-    const nodes: (string | FoundNode)[] = []
-    const hostsByPattern = new Map<string, Set<string>>()
-    for (const node of found) {
-      const [alive = '', host = ''] = node.name.split('@')
-      if (!hasWildcard(alive)) nodes.push(node)
-      else hostsByPattern.set(alive, (hostsByPattern.get(alive) ?? new Set<string>()).add(host))
-    }
-
     const previous = this.#hosts
     this.#hosts = new Map()
-    const lookups = Array.from(hostsByPattern, ([pattern, hosts]) => {
-      const matches = wildcardMatcher(pattern)
-      const epmds = previous.get(pattern) ?? new EpmdHosts((_entry, alive) => matches(alive))
-      this.#hosts.set(pattern, epmds)
-      const addresses = Array.from(hosts, (host) => ({ host, port: undefined }))
-      return epmds.query(context, addresses, timeoutMs)
+    const byAlive = groupBy(found, ({ name }) => name.slice(0, name.indexOf('@')))
+    const lookups = Array.from(byAlive, async ([alive, nodes]) => {
+      if (!hasWildcard(alive)) return { nodes, errors: [], whole: true }
+      const matches = wildcardMatcher(alive)
+      const epmds = previous.get(alive) ?? new EpmdHosts((_entry, name) => matches(name))
+      this.#hosts.set(alive, epmds)
+      const hosts = Array.from(new Set(nodes.map(({ name }) => hostOf(name))), (host) => ({ host }))
+      return await epmds.query(context, hosts, timeoutMs)
     })
-
-    const answers = await Promise.all(lookups)
-    return {
-      nodes: [...nodes, ...answers.flatMap((answer) => [...answer.nodes])],
-      errors: answers.flatMap((answer) => answer.errors),
-      whole: answers.every((answer) => answer.whole),
-    }
+    return mergeAnswers(await Promise.all(lookups))
   }
 
   /** Expands each list of names as it arrives, and the latest list again at regular intervals. */

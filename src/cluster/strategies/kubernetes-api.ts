@@ -37,6 +37,13 @@ export interface OverloadState {
   refusal: ApiError | undefined
 }
 
+function discoveryError(message: string, cause?: unknown): TsunagiError {
+  return new TsunagiError('ERR_DISCOVERY', message, { cause })
+}
+
+/** Builds the path of a request from the default namespace. */
+type RequestPath = (namespace: string) => string
+
 /** Timeout for a list request, or for a watch to start. */
 const REQUEST_TIMEOUT_MS = 30_000
 /**
@@ -63,8 +70,8 @@ export class KubernetesApi {
     this.#overload = overload
   }
 
-  /** `path` builds the request path from the namespace. @throws ApiError, TsunagiError, or the signal's reason */
-  async get(path: (namespace: string) => string, signal: AbortSignal): Promise<unknown> {
+  /** @throws ApiError, TsunagiError, or the signal's reason */
+  async get(path: RequestPath, signal: AbortSignal): Promise<unknown> {
     return await this.#withTimeout(signal, async (limit) => {
       const response = await this.#request(path, limit)
       return parseJson(await readResponse(addAbortSignal(limit, response)))
@@ -77,11 +84,7 @@ export class KubernetesApi {
    *
    * @throws the same errors as {@link get}
    */
-  async *follow(
-    path: (namespace: string) => string,
-    maxDurationMs: number,
-    signal: AbortSignal,
-  ): AsyncGenerator<unknown> {
+  async *follow(path: RequestPath, maxDurationMs: number, signal: AbortSignal): AsyncGenerator<unknown> {
     const response = await this.#withTimeout(signal, (limit) => this.#request(path, limit))
     signal.throwIfAborted()
     addAbortSignal(signal, response)
@@ -100,15 +103,12 @@ export class KubernetesApi {
   }
 
   async #withTimeout<T>(signal: AbortSignal, work: (limit: AbortSignal) => Promise<T>): Promise<T> {
-    return await withTimeout(
-      { timeout: REQUEST_TIMEOUT_MS, clock: this.#clock, signal },
-      'the API server did not answer',
-      work,
-    )
+    const limits = { timeout: REQUEST_TIMEOUT_MS, clock: this.#clock, signal }
+    return await withTimeout(limits, 'the API server did not answer', work)
   }
 
   /** Sends a request. Like the official clients, it honors `Retry-After` from an overloaded server and retries. */
-  async #request(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
+  async #request(path: RequestPath, limit: AbortSignal): Promise<IncomingMessage> {
     const overload = this.#overload
     const giveUpAt = this.#clock.now() + MAX_OVERLOAD_WAIT_MS
 
@@ -127,7 +127,7 @@ export class KubernetesApi {
   }
 
   /** Sends a request, and retries once after a 401 if the token has been rotated. */
-  async #requestOnce(path: (namespace: string) => string, limit: AbortSignal): Promise<IncomingMessage> {
+  async #requestOnce(path: RequestPath, limit: AbortSignal): Promise<IncomingMessage> {
     const access = await abortable(this.#source(), limit)
     const response = await send(access, path, limit)
     if (response.statusCode !== 401) return await checkStatus(response, limit)
@@ -145,7 +145,7 @@ function authorization({ options }: ApiAccess): unknown {
 /** Resolves as soon as the response headers arrive. */
 async function send(
   { options, namespace }: ApiAccess,
-  path: (namespace: string) => string,
+  path: RequestPath,
   limit: AbortSignal,
 ): Promise<IncomingMessage> {
   limit.throwIfAborted()
@@ -162,7 +162,7 @@ async function send(
     })
   } catch (cause) {
     limit.throwIfAborted()
-    throw new TsunagiError('ERR_DISCOVERY', `${options.host}:${options.port}: ${errorMessage(cause)}`, { cause })
+    throw discoveryError(`${options.host}:${options.port}: ${errorMessage(cause)}`, cause)
   }
 }
 
@@ -198,7 +198,7 @@ async function readResponse(response: IncomingMessage): Promise<string> {
     return await readBody(response, MAX_LIST_BYTES)
   } catch (cause) {
     if (cause instanceof TsunagiError) throw cause
-    throw new TsunagiError('ERR_DISCOVERY', 'the API server closed the connection during its reply', { cause })
+    throw discoveryError('the API server closed the connection during its reply', cause)
   }
 }
 
@@ -231,10 +231,8 @@ async function* readLines(response: IncomingMessage): AsyncGenerator<string> {
     length += last.length
 
     if (length > MAX_LINE_CHARACTERS) {
-      throw new TsunagiError(
-        'ERR_LIMIT',
-        `the API server sent an object of more than ${MAX_LINE_CHARACTERS} characters`,
-      )
+      const text = `the API server sent an object of more than ${MAX_LINE_CHARACTERS} characters`
+      throw new TsunagiError('ERR_LIMIT', text)
     }
   }
 }
@@ -243,14 +241,14 @@ function parseJson(text: string): unknown {
   try {
     return JSON.parse(text)
   } catch (cause) {
-    throw new TsunagiError('ERR_DISCOVERY', 'the API server sent invalid JSON', { cause })
+    throw discoveryError('the API server sent invalid JSON', cause)
   }
 }
 
 /** The Kubernetes objects to list and watch. */
 export interface KubernetesResource<T> {
   /** Builds the path for list and watch requests. */
-  readonly path: (namespace: string) => string
+  readonly path: RequestPath
   /** Selects objects by their labels. */
   readonly selector: string
   /** Extracts the needed fields from an object. */
@@ -333,7 +331,7 @@ async function list<T>(
     const { metadata, items } = fields(answer)
     const { resourceVersion: version, continue: more } = fields(metadata)
     if (!Array.isArray(items) || typeof version !== 'string') {
-      throw new TsunagiError('ERR_DISCOVERY', 'the API server did not return a list')
+      throw discoveryError('the API server did not return a list')
     }
 
     for (const item of items) {
@@ -373,7 +371,7 @@ async function* watch<T>(
         const { code, message } = fields(object)
         if (code === 410) return undefined
         const why = typeof message === 'string' ? message.slice(0, 1000) : 'no reason given'
-        throw new TsunagiError('ERR_DISCOVERY', `the API server closed the watch: ${why}`)
+        throw discoveryError(`the API server closed the watch: ${why}`)
       }
 
       const version = fields(fields(object).metadata).resourceVersion
@@ -413,22 +411,12 @@ export type AccessSource = () => Promise<ApiAccess>
  * @throws TsunagiError if this process does not run in a pod
  */
 export function serviceAccount(directory: string, server: URL | undefined): AccessSource {
+  const read = (name: string): Promise<string> => readAccountFile(join(directory, name))
   return async () => {
     const url = server ?? inClusterServer()
-    const [token, ca, namespace] = await Promise.all([
-      read(directory, 'token'),
-      read(directory, 'ca.crt'),
-      read(directory, 'namespace'),
-    ])
-    return {
-      options: {
-        ...toRequestOptions(url),
-        ca: separatePemBlocks(ca),
-        headers: { authorization: `Bearer ${token}` },
-        rejectUnauthorized: true,
-      },
-      namespace,
-    }
+    const [token, ca, namespace] = await Promise.all([read('token'), read('ca.crt'), read('namespace')])
+    const credentials = { ca: separatePemBlocks(ca), headers: { authorization: `Bearer ${token}` } }
+    return { options: { ...toRequestOptions(url), ...credentials, rejectUnauthorized: true }, namespace }
   }
 }
 
@@ -436,19 +424,18 @@ function inClusterServer(): URL {
   const { KUBERNETES_SERVICE_HOST: host, KUBERNETES_SERVICE_PORT: port = '443' } = process.env
   if (host === undefined || host === '') {
     const text = 'not running in a Kubernetes pod (KUBERNETES_SERVICE_HOST is not set): use the kubeconfig option'
-    throw new TsunagiError('ERR_DISCOVERY', text)
+    throw discoveryError(text)
   }
   return new URL(`https://${host.includes(':') ? `[${host}]` : host}:${port}`)
 }
 
-async function read(directory: string, name: string): Promise<string> {
-  const file = join(directory, name)
+async function readAccountFile(file: string): Promise<string> {
   try {
     return (await readFile(file, 'utf8')).trim()
   } catch (cause) {
     const { code = 'it cannot be read' } = cause as NodeJS.ErrnoException
     const text = `${file}: ${code}. Pods have this file unless automountServiceAccountToken is false`
-    throw new TsunagiError('ERR_DISCOVERY', text, { cause })
+    throw discoveryError(text, cause)
   }
 }
 
@@ -495,19 +482,15 @@ export function kubeconfig(file: string | undefined, context: string | undefined
 
     const current = config.getCurrentContext()
     const cluster = config.getCurrentCluster()
-    if (cluster === null)
-      throw new TsunagiError('ERR_DISCOVERY', `kubeconfig has no context "${current}" with a cluster`)
+    if (cluster === null) throw discoveryError(`kubeconfig has no context "${current}" with a cluster`)
 
     const url = new URL(cluster.server)
     // The package falls back to this server when there is no kubeconfig file.
     if (file === undefined && cluster.server === 'http://localhost:8080') {
-      throw new TsunagiError(
-        'ERR_DISCOVERY',
-        'there is no kubeconfig file: KUBECONFIG is not set, and ~/.kube/config does not exist',
-      )
+      throw discoveryError('there is no kubeconfig file: KUBECONFIG is not set, and ~/.kube/config does not exist')
     }
     if (url.protocol !== 'https:') {
-      throw new TsunagiError('ERR_DISCOVERY', `kubeconfig: ${cluster.server} is not an HTTPS URL`)
+      throw discoveryError(`kubeconfig: ${cluster.server} is not an HTTPS URL`)
     }
 
     const options: RequestOptions = { headers: {} }
@@ -527,15 +510,11 @@ export function kubeconfig(file: string | undefined, context: string | undefined
 function kubeconfigError(error: unknown, source?: string): unknown {
   const { mark, name, path } = fields(error)
   if (typeof path === 'string') return redactFileError(error, source ?? path)
-  if (name === 'SyntaxError')
-    return new TsunagiError('ERR_DISCOVERY', 'kubeconfig: the credential plugin printed invalid JSON')
+  if (name === 'SyntaxError') return discoveryError('kubeconfig: the credential plugin printed invalid JSON')
   if (name !== 'YAMLException') return error
 
   const { line } = fields(mark)
-  return new TsunagiError(
-    'ERR_DISCOVERY',
-    `kubeconfig: invalid YAML${typeof line === 'number' ? ` in line ${line + 1}` : ''}`,
-  )
+  return discoveryError(`kubeconfig: invalid YAML${typeof line === 'number' ? ` in line ${line + 1}` : ''}`)
 }
 
 /** An object of the Kubernetes API. Its fields are not validated. */

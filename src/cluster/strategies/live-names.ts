@@ -1,7 +1,8 @@
 import { Callbacks } from '../../base/events.ts'
+import type { Logger } from '../../base/logger.ts'
 import { until } from '../../base/wait.ts'
 import type { PartialAnswer, StrategyContext } from '../strategy.ts'
-import { topologyLogger } from '../topology-reports.ts'
+import { warnOnlyOnce } from '../topology-reports.ts'
 
 /** Heartbeat timing, and the limit on tracked nodes. */
 export interface HeartbeatTiming {
@@ -36,13 +37,14 @@ export class LiveNames {
   /** Whether the last answer was complete. */
   #wasComplete = false
   #hasChanged = false
-  #wasFull = false
+  readonly #warn: Logger['warn']
   #failure: Error | undefined
   readonly #changes = new Callbacks<[]>()
 
   constructor(context: StrategyContext, timing: HeartbeatTiming) {
     this.#context = context
     this.#timing = timing
+    this.#warn = warnOnlyOnce(context)
     this.#listeningSince = context.clock.now()
   }
 
@@ -63,7 +65,10 @@ export class LiveNames {
   heartbeat(name: string, reply?: () => void): void {
     const now = this.#context.clock.now()
     const previous = this.#names.get(name)
-    if (previous === undefined && this.#names.size >= this.#timing.maxNames) return this.#warnAboutLimit(name)
+    const { maxNames } = this.#timing
+    if (previous === undefined && this.#names.size >= maxNames) {
+      return this.#warn({ node: name }, `found more than ${maxNames} nodes (maxNames): ${name} and others are ignored`)
+    }
     this.#names.set(name, now)
     if (previous === undefined) return this.changed()
 
@@ -121,11 +126,5 @@ export class LiveNames {
 
   get #isComplete(): boolean {
     return this.#context.clock.now() - this.#listeningSince >= this.#timing.silence
-  }
-
-  #warnAboutLimit(name: string): void {
-    const text = `found more than ${this.#timing.maxNames} nodes (maxNames): ${name} and others are ignored`
-    topologyLogger(this.#context)[this.#wasFull ? 'debug' : 'warn']({ node: name }, text)
-    this.#wasFull = true
   }
 }

@@ -63,6 +63,19 @@ export async function staggeredRace<I, T>(
   }
 }
 
+const MAX_CONCURRENT_QUERIES = 16
+
+/** Like `Promise.all` over `items.map(query)`, but with a limit on the queries that run at once. */
+export async function mapConcurrently<I, T>(items: readonly I[], query: (item: I) => Promise<T>): Promise<T[]> {
+  const results: T[] = []
+  const queue = items.entries()
+  const work = async (): Promise<void> => {
+    for (const [i, item] of queue) results[i] = await query(item)
+  }
+  await Promise.all(Array.from({ length: Math.min(MAX_CONCURRENT_QUERIES, items.length) }, work))
+  return results
+}
+
 /** Maximum number of distinct reasons in a {@link combinedError} message. */
 const MAX_REASONS = 5
 
