@@ -5,31 +5,12 @@ import type { AutoNamedProcess } from '../../erlang/peers/auto-named-process.ts'
 import type { Atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
+import type { DepartureReport, RefusalReport } from '../schema/report.ts'
 import { count, fields, text } from '../schema/shape.ts'
 
-/** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */
-export interface Departure {
-  readonly node: string
-  readonly at: number
-  /**
-   * Whether the disconnect was intentional: the peer shut down gracefully, this node disconnected it, or an operator
-   * dismissed the loss.
-   */
-  readonly left: boolean
-  /** The disconnect reason, such as `connection_closed` or `net_tick_timeout`. */
-  readonly reason: string
-  /** Whether the peer was a Tsunagi node. BEAM nodes do not announce a graceful shutdown. */
-  readonly ours: boolean
-  readonly hidden: boolean
-}
-
-/** A node whose incoming connection attempts are being rejected. */
-export interface DialRefusal {
-  readonly node: string
-  readonly at: number
-  readonly lastAt: number
-  readonly reason: string
-}
+// Unlike in a report, these times are on the local monotonic clock.
+type Departure = Omit<DepartureReport, 'heardAt'>
+type DialRefusal = RefusalReport & { readonly lastAt: number }
 
 /** Includes graceful departures, because they override an older loss that another node still remembers. */
 const MAX_DEPARTURES = 500

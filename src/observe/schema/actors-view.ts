@@ -1,3 +1,6 @@
+import type { actorLoadFields, slowActorFields } from './report.ts'
+import type { Fields } from './shape.ts'
+
 /** The actors of the whole cluster. */
 export interface ActorsView {
   /** By name; at most 100. */
@@ -8,19 +11,8 @@ export interface ActorsView {
   readonly slowest: readonly SlowActorView[]
 }
 
-/** The load on an actor class. A turn is one run of a method, a hook or an exclusive function. */
-export interface ActorLoad {
-  /** Live actors. */
-  readonly actors: number
-  /** Turns per second. */
-  readonly turns: number
-  /** Calls waiting in mailboxes. */
-  readonly queued: number
-  /** Tasks that are running. */
-  readonly runningTasks: number
-  /** Tasks whose last attempt has failed. */
-  readonly failingTasks: number
-}
+/** The load on an actor class. `turns` is a rate per second. */
+export interface ActorLoad extends Fields<typeof actorLoadFields> {}
 
 /** An actor class, with its total load across all hosts. */
 export interface ActorClassView extends ActorLoad {
@@ -35,10 +27,6 @@ export interface ActorHostView extends ActorLoad {
 }
 
 /** An actor and its longest recent turn, which may still be running. */
-export interface SlowActorView {
+export interface SlowActorView extends Fields<typeof slowActorFields> {
   readonly node: string
-  readonly class: string
-  readonly id: string
-  readonly method: string
-  readonly durationMs: number
 }

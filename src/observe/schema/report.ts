@@ -363,12 +363,18 @@ const event = fields({
   revision: count,
 })
 
-/** See `Departure` in `report/absences.ts`. */
+/** Describes how the last connection to a now disconnected node closed. */
 const departure = fields({
   node: nodeName,
   at: time,
+  /**
+   * Whether the disconnect was intentional: the peer shut down gracefully, this node disconnected it, or an operator
+   * dismissed the loss.
+   */
   left: flag,
+  /** The disconnect reason, such as `connection_closed` or `net_tick_timeout`. */
   reason,
+  /** Whether the peer was a Tsunagi node. BEAM nodes do not announce a graceful shutdown. */
   ours: flag,
   hidden: flag,
   /** When data was last received from the node. */
@@ -463,22 +469,25 @@ const origin = {
   run: text(60),
 }
 
+/** The load on an actor class. A turn is one run of a method, a hook or an exclusive function. */
+export const actorLoadFields = {
+  /** Live actors. */
+  actors: count,
+  /** A total in a report, and turns per second in a view. */
+  turns: count,
+  /** Calls waiting in mailboxes. */
+  queued: count,
+  /** Tasks that are running. */
+  runningTasks: count,
+  /** Tasks whose last attempt has failed. */
+  failingTasks: count,
+}
+
+export const slowActorFields = { class: text(200), id: text(200), method: text(200), durationMs: count }
+
 const actors = fields({
-  classes: list(
-    REPORT_LIMITS.actorClasses,
-    fields({
-      name: text(200),
-      actors: count,
-      turns: count,
-      queued: count,
-      runningTasks: count,
-      failingTasks: count,
-    }),
-  ),
-  slowest: list(
-    REPORT_LIMITS.slowActors,
-    fields({ class: text(200), id: text(200), method: text(200), durationMs: count }),
-  ),
+  classes: list(REPORT_LIMITS.actorClasses, fields({ name: text(200), ...actorLoadFields })),
+  slowest: list(REPORT_LIMITS.slowActors, fields(slowActorFields)),
 })
 
 /** The calls to each target during the last `seconds`. See `RecentCalls`. */
