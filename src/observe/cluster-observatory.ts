@@ -337,12 +337,8 @@ class ClusterObservatory implements Observatory {
       const { kind, level, nodes, reason, what } = problem
       if (PROBLEM_DEFINITIONS[kind].inJournal === true) continue
       const severity = isOver ? 'good' : level === 'alarm' ? 'error' : 'warning'
-      const entry = { kind: 'observe', severity, text: isOver ? `resolved: ${what}` : what } as const
-      this.#timeline.note(nodes[0] ?? this.self, at, {
-        ...entry,
-        reason: isOver ? null : reason,
-        peer: nodes[1] ?? null,
-      })
+      const details = isOver ? { text: `resolved: ${what}` } : { text: what, reason }
+      this.#timeline.note(nodes[0] ?? this.self, at, { kind: 'observe', severity, ...details, peer: nodes[1] ?? null })
     }
   }
 

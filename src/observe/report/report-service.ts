@@ -1,10 +1,10 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { isCliNode } from '../../base/node-name.ts'
-import { boolean, instance, rejectUnknownOptions } from '../../base/options.ts'
+import { boolean, resolveOptions } from '../../base/options.ts'
 import type { From } from '../../erlang/process/from.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
-import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { getAbsenceTracker } from './absences.ts'
 import { adoptDataLoss, encodeDataLoss, listDataLosses } from './data-losses.ts'
@@ -19,6 +19,7 @@ const MAX_COST_PER_SECOND = 20
 /** Page requests cost more because they may scan a very large list. */
 const PAGE_COST = 5
 
+const REQUEST_KINDS = ['report', 'page', 'act', 'problems']
 const CAST = atom('$gen_cast')
 const DISMISS = atom('dismiss')
 const DATA_LOSS = atom('data_loss')
@@ -35,10 +36,7 @@ export interface Observable {
 /** Validates the `observable` option. Returns undefined if reporting is disabled. @throws OptionError */
 export function checkObservable(value: boolean | Observable): Observable | undefined {
   if (typeof value === 'boolean') return value ? {} : undefined
-  instance(value, 'observable', 'true, false, or { actions: true }', (it) => !Array.isArray(it))
-  rejectUnknownOptions(value, ['actions'], 'observable.')
-  if (value.actions !== undefined) boolean(value.actions, 'observable.actions')
-  return value
+  return resolveOptions(value, 'true, false, or { actions: true }', { actions: [boolean] }, 'observable.')
 }
 
 /**
@@ -124,10 +122,8 @@ export class ReportService {
   }
 
   #answer(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
-    if (!isTuple(request) || request.length !== 3) return errorReply('badarg')
-    const [kind, version, json] = request
-    if (kind !== atom('report') && kind !== atom('page') && kind !== atom('act') && kind !== atom('problems'))
-      return errorReply('badarg')
+    const [kind, version, json] = isTuple(request) && request.length === 3 ? request : []
+    if (!isAtom(kind) || !REQUEST_KINDS.includes(kind.name)) return errorReply('badarg')
     if (version !== 1) return errorReply('version')
     if (typeof json !== 'string') return errorReply('badarg')
     if (!this.#admits(peer, kind === atom('page') ? PAGE_COST : 1)) return errorReply('busy')
