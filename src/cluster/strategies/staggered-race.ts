@@ -26,11 +26,13 @@ export async function staggeredRace<I, T>(
   let failed = 0
   let timer: Timer | undefined
   let winner: AbortController | undefined
+  /** Aborted tasks fail after the race, and must not start others, which nothing would abort. */
+  let isOver = false
 
   const first = new Promise<T>((resolve, reject) => {
     const next = (): void => {
       timer?.cancel()
-      if (winner !== undefined || signal.aborted) return
+      if (winner !== undefined || isOver || signal.aborted) return
       const i = tasks.length
       if (i === items.length) {
         if (failed === i) reject(new AggregateError(errors, 'all have failed'))
@@ -58,6 +60,7 @@ export async function staggeredRace<I, T>(
   try {
     return await abortable(first, signal)
   } finally {
+    isOver = true
     timer?.cancel()
     for (const task of tasks) if (task !== winner) task.abort()
   }

@@ -1,3 +1,4 @@
+import { abortable } from '../../../src/base/wait.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { combinedError, staggeredRace } from '../../../src/cluster/strategies/staggered-race.ts'
@@ -29,6 +30,27 @@ it('rejects with all errors, in the order of the tasks, when each has failed', a
   const fail = async (item: number): Promise<never> => await Promise.reject(new Error(`${item}`))
   const failure = staggeredRace([1, 2], options, fail)
   await expect(failure).rejects.toMatchObject({ errors: [{ message: '1' }, { message: '2' }] })
+})
+
+it('starts no further task after a fatal error, when the aborted tasks fail', async () => {
+  const clock = new FakeClock()
+  const options = {
+    headStart: 100,
+    clock,
+    signal: new AbortController().signal,
+    isFatal: (it: unknown) => it === 'fatal',
+  }
+  const started: string[] = []
+  const start = async (item: string, limit: AbortSignal): Promise<never> => {
+    started.push(item)
+    return await (item === 'fatal' ? Promise.reject(item) : abortable(new Promise<never>(() => {}), limit))
+  }
+  const failure = staggeredRace(['slow', 'fatal', 'spare'], options, start)
+  clock.advance(100)
+  await expect(failure).rejects.toBe('fatal')
+  await nextTurn()
+  expect(started).toEqual(['slow', 'fatal'])
+  expect(clock.pending).toBe(0)
 })
 
 it('combines errors into one that lists each reason once, and at most five', () => {
