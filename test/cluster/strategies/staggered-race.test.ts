@@ -1,6 +1,6 @@
-import { abortable } from '../../../src/base/wait.ts'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { abortable } from '../../../src/base/wait.ts'
 import { combinedError, staggeredRace } from '../../../src/cluster/strategies/staggered-race.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
