@@ -7,7 +7,6 @@
 // A changed field is converted in the same way for an original and its copy: by its declared type, or else by the
 // running schema, or else like the term that it replaces.
 
-import { warnOnce } from '../../base/options.ts'
 import { redactedFields } from '../../erlang/process/redaction.ts'
 import { atom, isAtom } from '../../erlang/term/atom.ts'
 import { equal } from '../../erlang/term/equal.ts'
@@ -26,17 +25,6 @@ import { atomFields, atomMap, dataFields, HIDDEN_FIELDS, isRawTerm, structModule
 import { term as anyTerm, type Encoding, type Type } from './type.ts'
 
 type Property = [name: string, value: unknown]
-
-const NEW_ATOM_ADVICE = 'Wrap user input in params(), or a new atom in atom()'
-
-function rejectNewAtom(place: string): void {
-  throw new EncodeError(`${place} would create an atom. ${NEW_ATOM_ADVICE}`)
-}
-
-/** Programs for version 0.6.0 can put any atom into an original's untyped field, so that cannot be an error. */
-function warnOfNewAtom(place: string): void {
-  warnOnce(`${place} has created an atom, which the BEAM never frees. ${NEW_ATOM_ADVICE}`, 'TSUNAGI_NEW_ATOM')
-}
 
 /** Converts one object. */
 export class StructEncoder {
@@ -61,7 +49,7 @@ export class StructEncoder {
     const given = properties.map(([name, item]) => {
       const key = keyFor(name, names)
       if (!before.has(key)) throw this.#unknownField(key)
-      return [key, this.#convert(key, [name, item], before.get(key), warnOfNewAtom)] as const
+      return [key, this.#convert(key, [name, item], before.get(key))] as const
     })
     const fields = new Map(given)
     for (const [key, term] of atomFields(received) ?? [])
@@ -182,7 +170,7 @@ export class StructEncoder {
     return null
   }
 
-  #convert(key: string, [name, value]: Property, received: Term, onNewAtom = rejectNewAtom): Term {
+  #convert(key: string, [name, value]: Property, received: Term): Term {
     const declared = this.#declared(key)
     let term: Term
     try {
@@ -200,9 +188,9 @@ export class StructEncoder {
     this.#checks.set(key, async (call) => {
       const column = await this.#byColumn(key, [name, value], received, call)
       if (column !== undefined) return column
-      if (await createsAtoms(value, term, received, call))
-        onNewAtom(`the ${key} field of a %${moduleAlias(this.#module)}{}`)
-      return term
+      if (!(await createsAtoms(value, term, received, call))) return term
+      const place = `the ${key} field of a %${moduleAlias(this.#module)}{}`
+      throw new EncodeError(`${place} would create an atom. Wrap user input in params(), or a new atom in atom()`)
     })
     return term
   }

@@ -6,7 +6,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import fc from 'fast-check'
-import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import * as elixir from '../../../src/elixir/client/index.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
@@ -420,16 +420,7 @@ describe.each([
 describe('a new atom in a field without a type', () => {
   const original = fromElixir<Loose>(user({ extra: atom('admin') }), userType)
 
-  it('is sent from an original, as in version 0.6.0, with a warning', async () => {
-    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
-    onTestFinished(() => warn.mockRestore())
-
-    expectSame(await sent({ ...original, extra: 'newcomer' }), user({ extra: atom('newcomer') }))
-    expectSame(await sent({ ...original, extra: { new_key: 1 } }), user({ extra: map({ new_key: 1 }) }))
-    expect(warn.mock.calls).toEqual([[expect.stringContaining('the extra field'), { code: 'TSUNAGI_NEW_ATOM' }]])
-  })
-
-  it.each([copyOf, copyWithoutOutline])('is sent from a copy only if it is explicit (%#)', async (copy) => {
+  it.each([(it: Loose) => it, copyOf, copyWithoutOutline])('is sent only if it is explicit (%#)', async (copy) => {
     await expect(sent({ ...copy(original), extra: { evil: 1 } })).rejects.toMatchObject({ code: 'ERR_ENCODE' })
     const roles = [atom('newcomer')]
     expectSame(await sent({ ...copy(original), extra: { roles } }), user({ extra: map({ roles }) }))
