@@ -283,10 +283,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return caughtUp.promise
   }
 
-  get owner(): number {
-    return this.#replica.owner
-  }
-
   async ready(given: ReadyOptions = {}): Promise<void> {
     const options = this.opening === undefined ? given : await this.opening(given)
     await this.#waiters.ready(options)
