@@ -168,19 +168,17 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
     else if (effect !== 'ignore') this.end(effect === 'kill' ? KILLED : reason)
   }
 
+  protected publishCrash(reason: Term, error: unknown): void {
+    const { name, pid, table } = this
+    if (crashChannel.hasSubscribers)
+      crashChannel.publish({ self: table.router.nodeAtom.name, pid, name, reason, error })
+  }
+
   /** Terminates the process because its code threw. */
   crash(thrown: unknown): void {
     if (this.ended) return
     const reason = toExitReason(thrown)
-    if (crashChannel.hasSubscribers) {
-      crashChannel.publish({
-        self: this.table.router.nodeAtom.name,
-        pid: this.pid,
-        name: this.name,
-        reason,
-        error: thrown,
-      })
-    }
+    this.publishCrash(reason, thrown)
 
     if (thrown instanceof Error && !(thrown instanceof ExitError)) {
       this.log('error', `crashed with ${thrown.name}: ${thrown.message}`, { err: thrown })

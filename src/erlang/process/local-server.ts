@@ -203,7 +203,9 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   override crash(thrown: unknown): void {
-    this.#finish(toExitReason(thrown), thrown)
+    const reason = toExitReason(thrown)
+    if (!this.ended) this.publishCrash(reason, thrown)
+    this.#finish(reason, thrown)
   }
 
   override end(reason: Term): void {

@@ -122,6 +122,16 @@ describe('diagnostics channels', () => {
     expect(await channels.on('tsunagi:process:crash')).toMatchObject({ self: a.name, pid, error: { message: 'oops' } })
   })
 
+  it('report crashed GenServers', async () => {
+    using channels = recordChannels('tsunagi:process:crash')
+    const handleCast = () => {
+      throw new TypeError('oops')
+    }
+    await a.start({ handleCall: () => null, handleCast }, { name: 'fragile' })
+    a.cast('fragile', 1)
+    expect(await channels.on('tsunagi:process:crash')).toMatchObject({ name: 'fragile', error: { message: 'oops' } })
+  })
+
   it('report pub/sub and store events', async () => {
     using channels = recordChannels('tsunagi:pubsub:event', 'tsunagi:store:event')
     const pubsub = a.pubsub('P', { engine: mesh() })
