@@ -313,13 +313,9 @@ var specialValues = new Map([
 	["nil", null],
 	["undefined", void 0]
 ]);
-var table = sharedTable();
-function sharedTable() {
-	const key = Symbol.for("tsunagi.atom-table.v1");
-	const scope = globalThis;
-	if (scope[key] !== void 0) return scope[key];
+var table = sharedAcrossCopies("atom-table.v1", () => {
 	const atoms = new Map();
-	const created = {
+	return {
 		AtomClass: AtomImpl,
 		atoms,
 		collected: new FinalizationRegistry((name) => {
@@ -328,9 +324,7 @@ function sharedTable() {
 		recent: new Map(),
 		nextId: 0
 	};
-	Object.defineProperty(scope, key, { value: created });
-	return created;
-}
+});
 function atom(name) {
 	return table.recent.get(name) ?? remember(table.atoms.get(name)?.deref() ?? createAtom(name));
 }
@@ -340,13 +334,13 @@ function remember(found) {
 	return found;
 }
 function fitsAtom(name) {
-	return !isTooLong(name) && name.isWellFormed();
+	return !isTooLongForAtom(name) && name.isWellFormed();
 }
-function isTooLong(name) {
+function isTooLongForAtom(name) {
 	return name.length > 255 && [...name].length > 255;
 }
 function createAtom(name) {
-	if (isTooLong(name)) throw new TsunagiError("ERR_ENCODE", `an atom has at most 255 characters, got ${name.length}`);
+	if (isTooLongForAtom(name)) throw new TsunagiError("ERR_ENCODE", `an atom has at most 255 characters, got ${name.length}`);
 	if (!name.isWellFormed()) throw new TsunagiError("ERR_ENCODE", `an atom must be well-formed Unicode, got ${JSON.stringify(name)}`);
 	const created = new table.AtomClass(name, table.nextId++);
 	table.atoms.set(name, new WeakRef(created));
@@ -357,13 +351,9 @@ function isAtom(value) {
 	return value instanceof table.AtomClass;
 }
 function atomName(value) {
-	switch (value) {
-		case true: return "true";
-		case false: return "false";
-		case null: return "nil";
-		case void 0: return "undefined";
-		default: return isAtom(value) ? value.name : void 0;
-	}
+	if (typeof value === "boolean" || value === void 0) return String(value);
+	if (value === null) return "nil";
+	return isAtom(value) ? value.name : void 0;
 }
 var AtomClass = table.AtomClass;
 var RESERVED_WORDS = new Set("after and andalso band begin bnot bor bsl bsr bxor case catch cond div else end fun if let maybe not of or orelse receive rem try when xor".split(" "));
@@ -401,7 +391,7 @@ function atomFromUtf8(bytes, start, length) {
 	const text = bytes.subarray(start, end);
 	if (!(0, node_buffer.isUtf8)(text)) return void 0;
 	const name = text.toString("utf8");
-	if (name.length > 255 && [...name].length > 255) return void 0;
+	if (isTooLongForAtom(name)) return void 0;
 	const found = atom(name);
 	slots[slot] = found;
 	return found;
@@ -410,6 +400,22 @@ function atomFromUtf8(bytes, start, length) {
 function asBuffer(bytes) {
 	return Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }
+function fixed(size, write, read) {
+	return {
+		write(value) {
+			const bytes = Buffer.alloc(size);
+			write(bytes, value);
+			return bytes;
+		},
+		read: (bytes, at) => at + size > bytes.length ? void 0 : [read(bytes, at), at + size]
+	};
+}
+function unsigned(size) {
+	return fixed(size, (to, value) => to.writeUIntBE(value, 0, size), (from, at) => from.readUIntBE(at, size));
+}
+unsigned(1);
+unsigned(2);
+unsigned(4);
 // node_modules/fastest-levenshtein/esm/mod.js
 /*! fastest-levenshtein
 
@@ -1027,7 +1033,7 @@ function partsOf(value) {
 // src/erlang/term/printer.ts
 function printValue(value, options = {}) {
 	const pieces = new Printer(options).run(value);
-	if (options.indent === void 0 || options.indent <= 0) return oneLine(pieces);
+	if (options.indent === void 0 || options.indent <= 0) return pieces.map(({ text }) => text).join("");
 	return wrapLines(pieces, options.width ?? 80, options.indent);
 }
 var ELLIPSIS = "...";
@@ -1035,7 +1041,6 @@ var Printer = class {
 	#depth;
 	#limit;
 	#pieces = [];
-	#frames = [];
 	#ancestors = new Set();
 	#length = 0;
 	constructor({ depth, length }) {
@@ -1043,27 +1048,12 @@ var Printer = class {
 		this.#limit = length ?? Number.POSITIVE_INFINITY;
 	}
 	run(term) {
-		this.#value(term);
-		for (let frame = this.#frames.at(-1); frame !== void 0; frame = this.#frames.at(-1)) {
-			const next = frame.parts.next();
-			if (next.done === true) {
-				this.#close(frame);
-				continue;
-			}
-			const [separator, value] = next.value;
-			if (separator === " => " || separator === " = ") {
-				frame.open.leaves = false;
-				this.#text(separator);
-			} else if (!frame.empty) this.#add({
-				kind: "break",
-				text: separator
-			});
-			frame.empty = false;
-			if (this.#length < this.#limit) this.#value(value);
-			else {
-				this.#text(ELLIPSIS);
-				this.#close(frame);
-			}
+		const root = this.#value(term);
+		const stack = root === void 0 ? [] : [root];
+		for (let container = stack.at(-1); container !== void 0; container = stack.at(-1)) {
+			const nested = container.next().value;
+			if (nested === void 0) stack.pop();
+			else stack.push(nested);
 		}
 		return this.#pieces;
 	}
@@ -1079,39 +1069,45 @@ var Printer = class {
 	}
 	#value(value) {
 		const shape = this.#shape(value);
-		if (typeof shape === "string") return this.#text(this.#truncate(shape));
-		const container = value;
-		if (this.#ancestors.has(container)) return this.#text("#Circular");
-		if (this.#frames.length >= this.#depth) return this.#text(ELLIPSIS);
-		const outer = this.#frames.at(-1);
-		if (outer !== void 0) outer.open.leaves = false;
+		if (typeof shape === "string") this.#text(this.#truncate(shape));
+		else if (this.#ancestors.has(value)) this.#text("#Circular");
+		else if (this.#ancestors.size >= this.#depth) this.#text(ELLIPSIS);
+		else return this.#container(value, shape);
+	}
+	*#container(value, shape) {
+		const start = this.#length;
 		const open = {
 			kind: "open",
 			text: shape.open,
 			length: 0,
 			leaves: true
 		};
-		const { close, parts } = shape;
-		const start = this.#length;
-		this.#frames.push({
-			value: container,
-			close,
-			parts: parts[Symbol.iterator](),
-			open,
-			start,
-			empty: true
-		});
-		this.#ancestors.add(container);
+		this.#ancestors.add(value);
 		this.#add(open);
-	}
-	#close(frame) {
-		this.#frames.pop();
-		this.#ancestors.delete(frame.value);
+		let isFirst = true;
+		for (const [separator, part] of shape.parts) {
+			const followsKey = separator === " => " || separator === " = ";
+			if (!isFirst) this.#add({
+				kind: followsKey ? "text" : "break",
+				text: separator
+			});
+			isFirst = false;
+			if (followsKey) open.leaves = false;
+			if (this.#length >= this.#limit) {
+				this.#text(ELLIPSIS);
+				break;
+			}
+			const nested = this.#value(part);
+			if (nested === void 0) continue;
+			open.leaves = false;
+			yield nested;
+		}
+		this.#ancestors.delete(value);
 		this.#add({
 			kind: "close",
-			text: frame.close
+			text: shape.close
 		});
-		frame.open.length = this.#length - frame.start;
+		open.length = this.#length - start;
 	}
 	#shape(value) {
 		const name = atomName(value);
@@ -1205,11 +1201,6 @@ function floatText(value) {
 function positional(digits, exponent) {
 	if (exponent < 0) return `0.${"0".repeat(-exponent - 1)}${digits}`;
 	return `${digits.slice(0, exponent + 1).padEnd(exponent + 1, "0")}.${digits.slice(exponent + 1) || "0"}`;
-}
-function oneLine(pieces) {
-	let out = "";
-	for (const { text } of pieces) out += text;
-	return out;
 }
 function wrapLines(pieces, width, step) {
 	const levels = [];
@@ -1612,7 +1603,7 @@ var NativeRecord = class NativeRecord extends TermObject {
 		return {
 			open: `#${quoteAtom(this.module.name)}:${quoteAtom(this.name.name)}{`,
 			close: "}",
-			parts: paired(Array.from(this.fields, ([field, value]) => [new Verbatim(quoteAtom(field.name)), value]), " = ")
+			parts: paired(this.fields, " = ")
 		};
 	}
 };
@@ -3803,31 +3794,23 @@ var bufferPool = new BufferPool();
 var KNOWN_OPTIONS = [...TERM_OPTIONS, "compressed"];
 var INITIAL_BYTES = 4096;
 var MAX_LOOP_BYTES = 64;
-var cachedContext;
-function createContext() {
-	const writer = new Writer(INITIAL_BYTES);
-	return {
-		writer,
-		encoder: new Encoder(writer)
-	};
+var cachedEncoder;
+function acquireEncoder() {
+	const encoder = cachedEncoder ?? new Encoder(new Writer(INITIAL_BYTES));
+	cachedEncoder = void 0;
+	return encoder;
 }
-function acquireContext() {
-	const context = cachedContext ?? createContext();
-	cachedContext = void 0;
-	return context;
-}
-function writeTerm(term, context) {
-	const { writer, encoder } = context;
+function writeTerm(term, encoder) {
 	try {
 		encoder.write(term);
 	} catch (error) {
 		throw withErrorPath(term, error, encoder);
 	}
-	const { bytes: source, position } = writer;
+	const { bytes: source, position } = encoder.out;
 	const bytes = node_buffer.Buffer.allocUnsafe(position);
 	if (position > MAX_LOOP_BYTES) source.copy(bytes, 0, 0, position);
 	else for (let i = 0; i < position; i++) bytes[i] = source[i];
-	writer.reset();
+	encoder.out.reset();
 	encoder.refs = void 0;
 	encoder.types = void 0;
 	encoder.marks = "all";
@@ -3835,7 +3818,7 @@ function writeTerm(term, context) {
 	encoder.forBeam = false;
 	encoder.anyKeys = false;
 	encoder.undefinedAtomMarks = 0;
-	cachedContext = context;
+	cachedEncoder = encoder;
 	return bytes;
 }
 function encode(value, options) {
@@ -3843,12 +3826,12 @@ function encode(value, options) {
 	const term = options === void 0 ? value : toOutgoingTerm(value, options);
 	const compressed = options?.compressed ?? false;
 	if (typeof compressed !== "boolean") integer(0, 9, "true, false or a level")(compressed, "compressed");
-	const context = acquireContext();
-	context.encoder.stringKeys = options?.keys === "strings";
-	context.encoder.marks = "non-terms";
-	context.writer.limits = BUFFER_LIMITS;
-	context.writer.u8(131);
-	const bytes = writeTerm(term, context);
+	const encoder = acquireEncoder();
+	encoder.stringKeys = options?.keys === "strings";
+	encoder.marks = "non-terms";
+	encoder.out.limits = BUFFER_LIMITS;
+	encoder.out.u8(131);
+	const bytes = writeTerm(term, encoder);
 	return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed);
 }
 function compress(bytes, level) {
@@ -3870,26 +3853,26 @@ function withErrorPath(term, error, by) {
 	if (error instanceof RangeError) return new EncodeError("a value is nested too deeply for the stack, or contains itself");
 	if (!(error instanceof TsunagiError) || error.code !== "ERR_ENCODE") return error;
 	if (error instanceof EncodeError && (error.path !== "" || error.message === "a value and its envelope are nested deeper than 2000 levels, or the value contains itself")) return error;
-	const probe = createContext();
-	probe.encoder.stringKeys = by.stringKeys;
-	probe.encoder.types = by.types;
-	probe.encoder.anyKeys = by.anyKeys;
-	probe.encoder.forBeam = by.forBeam;
-	probe.encoder.nativeRecords = by.nativeRecords;
+	const probe = new Encoder(new Writer(INITIAL_BYTES));
+	probe.stringKeys = by.stringKeys;
+	probe.types = by.types;
+	probe.anyKeys = by.anyKeys;
+	probe.forBeam = by.forBeam;
+	probe.nativeRecords = by.nativeRecords;
 	return new EncodeError(error.message, locate(term, "", 0, probe));
 }
 function locate(value, path, depth, probe) {
 	if (depth > 100) return void 0;
 	if (value instanceof ExactValue && value.isTentative) return path;
-	probe.writer.position = 0;
+	probe.out.position = 0;
 	try {
-		probe.encoder.write(value);
+		probe.write(value);
 		return;
 	} catch {
 		if (typeof value !== "object" || value === null) return path;
-		if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path;
+		if (probe.out.position === 0 && !(value instanceof ExactValue)) return path;
 	}
-	for (const [step, child] of children(probe.encoder.types?.encode(value) ?? value)) {
+	for (const [step, child] of children(probe.types?.encode(value) ?? value)) {
 		const found = locate(child, path + step, depth + 1, probe);
 		if (found !== void 0) return found;
 	}
