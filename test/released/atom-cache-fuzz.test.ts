@@ -52,8 +52,11 @@ class Link {
     this.#budget = new codec.AtomBudget({ keyAtoms: 20, peerAtoms: peerAtoms ?? 0 })
     if (peerAtoms === undefined) this.#budget.removeLimits()
     const cache = new codec.OutgoingAtomCache(this.#budget)
-    const options = { stringKeys: false, markBytes: peerAtoms === undefined, nativeRecords: true }
-    this.#writer = new codec.MessageWriter(new codec.Writer(16), { header: true }, cache, options)
+    // The release takes the framing and the options in its constructor. The current codec has properties for the options.
+    const isForTsunagi = peerAtoms === undefined
+    const options = { stringKeys: false, markBytes: isForTsunagi, nativeRecords: true }
+    this.#writer = Reflect.construct(codec.MessageWriter, [new codec.Writer(16), { header: true }, cache, options])
+    Object.assign(this.#writer, { isForTsunagi, nativeRecords: true })
     this.#writer.types = new codec.TypeRegistry(TYPES[0], 'a@host', silentLogger)
     // The release marks a small bigint only on request. The current codec ignores this property.
     Object.assign(this.#writer.types, { keepsBigints: true })
