@@ -16,7 +16,7 @@ import {
   restoreRedis,
 } from './recordings.ts'
 
-describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0', '1.1.0'])(
+describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0', '1.1.0', '2.0.0'])(
   'values, services, sessions, jobs and actors written by %s',
   { timeout: 120_000 },
   (version) => {

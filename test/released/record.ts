@@ -1,5 +1,5 @@
 // Runs `application.ts`, `chat.ts`, `orders.ts` and `semaphores.ts`, and saves their data in `fixtures/VERSION/application`:
-// as a directory, as backup files, and as dumps of PostgreSQL, Redis and each shard of a Redis Cluster.
+// as directories, as backup files, and as dumps of PostgreSQL, Redis and each shard of a Redis Cluster.
 //
 //   npm run record:released            the last release
 //   npm run record:released -- 1.2.0   the build in `dist`, as that upcoming version
@@ -7,6 +7,7 @@ import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { basename, join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import type { StartOptions } from '../../src/index.ts'
 import { Folder } from '../config/folder.ts'
@@ -67,6 +68,22 @@ function dumpRedis({ url }: RedisServer, name: string): void {
 }
 
 await whileHeld(`file:${directory.path}`, () => copy(directory, 'directory'))
+// The configuration of three voters, and the folders of processes that share a directory.
+if (version !== '1.1.0') {
+  using shared = new Folder()
+  await using cluster = await Cluster.create()
+  const stores = `file:${shared.path}`
+  const keeper = await cluster.start('keeper', { stores }, build.startNode)
+  const store = keeper.store({ name: 'shop' })
+  for (const name of ['second', 'third']) {
+    const node = await cluster.start(name, { stores, connectTo: [keeper.name] }, build.startNode)
+    await node.store({ name: 'shop' }).ready()
+  }
+  while (store.status.voters?.length !== 3) await sleep(50)
+  await fillSemaphore(store)
+  await store.put('everywhere', true, { durability: 'all' })
+  copy(shared, 'voters')
+}
 await whileHeld({ directory: membersDirectory.path, ...KEEPER }, () => copy(membersDirectory, 'members'))
 await whileHeld(postgres.url, () => {
   // Older versions of psql do not know the `\restrict` command.

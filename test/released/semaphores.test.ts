@@ -12,7 +12,6 @@ import { WAIT } from './application.ts'
 import { expectRecording, restoreDirectory, restorePostgres, restoreRedis } from './recordings.ts'
 import { fillSemaphore, KEEPER, SEMAPHORE } from './semaphores.ts'
 
-const VERSION = '1.1.0'
 const OPTIONS = { timeout: 120_000 }
 
 type Stores = NonNullable<tsunagi.StartOptions['stores']>
@@ -33,10 +32,10 @@ async function expectSemaphoreFreed(stores: Stores): Promise<void> {
 }
 
 /** Moves the keys of each recorded shard to the same shard of a new cluster. */
-async function restoreShards(): Promise<RedisCluster> {
+async function restoreShards(version: string): Promise<RedisCluster> {
   const cluster = await RedisCluster.start({ hasReplicas: false })
   for (const [index, { host, port }] of cluster.servers.entries()) {
-    await using source = await restoreRedis(VERSION, `shard-${index}.rdb`)
+    await using source = await restoreRedis(version, `shard-${index}.rdb`)
     for (const key of (await source.command('keys', '*')).match(/.+/g) ?? []) {
       expect(await source.command('migrate', host, `${port}`, key, '0', '60000')).toBe('OK')
     }
@@ -45,29 +44,29 @@ async function restoreShards(): Promise<RedisCluster> {
 }
 
 // `application-data.test.ts` checks the rest of these recordings.
-describe(`the data of ${VERSION}`, () => {
+describe.each(['1.1.0', '2.0.0'])('the data of %s', (version) => {
   const title = 'frees the places of crashed holders'
 
   it(`${title} in a directory`, OPTIONS, async () => {
-    using copy = restoreDirectory(VERSION)
+    using copy = restoreDirectory(version)
     await expectSemaphoreFreed(`file:${copy.path}`)
   })
 
   it(`${title} with members`, OPTIONS, async () => {
-    using copy = restoreDirectory(VERSION, 'members')
+    using copy = restoreDirectory(version, 'members')
     await expectSemaphoreFreed({ directory: copy.path, ...KEEPER })
   })
 
   describeServer(POSTGRES, 'after a restore', (server) => {
     it(title, async () => {
-      restorePostgres(VERSION, server().url)
+      restorePostgres(version, server().url)
       await expectSemaphoreFreed(server().url)
     })
   })
 
   describeTools('Redis: after a restore', ['redis-server'], () => {
     it(title, OPTIONS, async () => {
-      await using server = await restoreRedis(VERSION)
+      await using server = await restoreRedis(version)
       await expectSemaphoreFreed(server.url)
     })
   })
@@ -84,7 +83,7 @@ describe(`the data of ${VERSION}`, () => {
 
     it('has every routine that a new one has, and the same keys for a semaphore', async () => {
       const [restoredUrl, newUrl] = [await createDatabase(server()), await createDatabase(server())]
-      restorePostgres(VERSION, restoredUrl)
+      restorePostgres(version, restoredUrl)
       await using cluster = await Cluster.create()
       await fillSemaphore((await cluster.start('keeper', { stores: newUrl })).store({ name: 'shop' }))
 
@@ -98,9 +97,18 @@ describe(`the data of ${VERSION}`, () => {
 
   describeTools('Redis Cluster: after a restore', ['redis-server'], () => {
     it('reads every store from its shard', OPTIONS, async () => {
-      await using shards = await restoreShards()
+      await using shards = await restoreShards(version)
       await expectSemaphoreFreed(shards.url)
-      await expectRecording(VERSION, shards.url)
+      await expectRecording(version, shards.url)
     })
   })
+})
+
+it('opens the directory of three voters of 2.0.0 in one process', OPTIONS, async () => {
+  using copy = restoreDirectory('2.0.0', 'voters')
+  await using cluster = await Cluster.create()
+  const store = (await cluster.start('heir', { stores: `file:${copy.path}` })).store({ name: 'shop' })
+
+  await expectLockAlone(store)
+  expect(await store.get('everywhere')).toBe(true)
 })
