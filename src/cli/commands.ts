@@ -210,7 +210,7 @@ export function createCommands(): Command[] {
 
 function storeCommands(): Command[] {
   return [
-    remoteCommand('list', 'List the stores of the node.')
+    remoteCommand('list', 'List the stores of the node and its peers.')
       .runs(async () => (await import('./store.ts')).list)
       .examples('tsunagi store list app@127.0.0.1 --cookie secret'),
     storeSubcommand('get', 'Print the value of a key.', 'hello')

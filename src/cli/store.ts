@@ -1,4 +1,5 @@
 import { TsunagiError } from '../base/errors.ts'
+import { groupBy } from '../base/maps.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../erlang/process/process.ts'
 import { atom, type Term, tuple } from '../erlang/term/index.ts'
@@ -6,6 +7,7 @@ import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { unwrapReply } from '../store/backup/backup-server.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptions, withCliNode } from './cli-node.ts'
 import { fetchInventory } from './inventory.ts'
+import { fetchReports } from './nodes.ts'
 import { columns, count, type OutputOptions, report } from './output.ts'
 import { UsageError } from './usage-error.ts'
 import { parseArguments, parseValue, rejectCharlist, valueField, valueLine, valueText } from './values.ts'
@@ -33,22 +35,35 @@ interface WatchOptions extends StreamingOptions, KeySpace {
 const ERROR = atom('error')
 const SYNCED = atom('synced')
 
-/** Implements `tsunagi store list`. */
+/** Implements `tsunagi store list`. It includes the stores that only the node's peers have, or a backup would miss them. */
 export function list(target: string, options: CliNodeOptions): Promise<void> {
-  return withCliNode(target, options, async (cliNode, node) => {
-    const { stores } = await fetchInventory(cliNode, node, options.timeout)
-    const rows = stores.map(({ name, size, serviceKeys, engine, keep, loader, missing }) => [
+  const show = async (cliNode: TsunagiNode, asked: string): Promise<void> => {
+    // A peer that does not answer is left out with a warning, but the node itself must answer.
+    const own = { node: { name: asked }, ...(await fetchInventory(cliNode, asked, options.timeout)) }
+    const reports = [own, ...(await fetchReports(cliNode, asked, ['stores'], options))]
+    const copies = reports.flatMap(({ node, stores }) => stores?.map((it) => ({ ...it, node: node.name })) ?? [])
+    const stores = Array.from(groupBy(copies, ({ name }) => name).values(), ([first]) => first)
+    const rows = stores.map(({ name, size, serviceKeys, engine, keep, loader, missing, node }) => [
       name,
       keep === 'none'
         ? 'keys not counted'
         : count(size, 'key') + (serviceKeys ? `, and ${serviceKeys} in services` : ''),
       engine,
       `loader ${loader ?? '–'}`,
+      ...(node === asked ? [] : [`open on ${node}`]),
       ...(missing === null ? [] : [`may be outdated: ${missing.split('. ')[0]}`]),
     ])
-    const found = stores.map(({ name, size, engine, role, loader }) => ({ name, size, engine, role, loader }))
-    report(options, { node, stores: found }, rows.length === 0 ? `${node} has no store` : columns(rows))
-  })
+    const found = stores.map(({ name, size, engine, role, loader, node }) => ({
+      name,
+      size,
+      engine,
+      role,
+      loader,
+      node,
+    }))
+    report(options, { node: asked, stores: found }, rows.length === 0 ? `${asked} has no store` : columns(rows))
+  }
+  return withCliNode(target, options, show, { mesh: true })
 }
 
 /** Implements `tsunagi store get`. */

@@ -50,6 +50,19 @@ describe('tsunagi store', () => {
     expect([wrong.code, wrong.text]).toEqual([1, expect.stringContaining('tsunagi store list')])
   })
 
+  it('also lists the stores that only other nodes have, so that a backup omits none', async () => {
+    await using worker = await cluster.start('worker', { connectTo: [node.name] })
+    await worker.store({ name: 'jobs', engine: new MemoryCluster().factory() }).ready()
+    await worker.connect(node.name)
+
+    const { output } = await store('list')
+    expect(output).toEqual([expect.stringMatching(/^tsunagi_store /), expect.stringMatching(/^jobs .* on worker@\S+$/)])
+    expect(JSON.parse((await store('list', '--json')).text).stores).toMatchObject([
+      { name: 'tsunagi_store', node: node.name },
+      { name: 'jobs', node: worker.name },
+    ])
+  })
+
   it('writes only if the version matches', async () => {
     expect(await store('put', 'cli.cas', '1', '--expected', 'absent')).toMatchObject({ code: 0 })
     const again = await store('put', 'cli.cas', '2', '--expected', 'absent')
