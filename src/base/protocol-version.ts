@@ -3,9 +3,9 @@ import { version } from './version.ts'
 /** Nodes work together only if they have the same protocol version. */
 export const PROTOCOL_VERSION = 2
 
-/** What the operator should do about nodes with different protocol versions in one cluster. */
+/** What the operator should do about nodes with different protocol versions in one cluster. Memory was the default in 1.x. */
 export const RIVAL_ADVICE =
-  'Stop all nodes of one version, and the others continue by themselves: see docs/operate/upgrading.md.'
+  'Stop this node, and follow docs/operate/upgrading.md. Stopping the 1.x nodes first loses their stores in memory.'
 
 /** Says that two nodes cannot work together, with the version of each. */
 export function describeVersions(peer: string, peerVersion: string, self: string): string {
