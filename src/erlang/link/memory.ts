@@ -6,12 +6,16 @@ import type { Carrier, CarrierHandler } from './carrier.ts'
 export interface MemoryOptions {
   /** @internal Whether the carriers report `isHealthy` while the cable works. Default false. */
   readonly reportsHealth?: boolean
+  /** Schedules a delivery. Default `setImmediate`, which delivers one chunk at a time, like a socket. */
+  readonly schedule?: (task: () => void) => void
   /** Required by `slow`. */
   readonly clock?: Clock
   /** Splits written data into chunks of at most this size. Default: no splitting. */
   readonly chunkBytes?: number
   /** `write` returns false while more bytes than this are queued. Default 64 KiB. */
   readonly highWater?: number
+  /** Size of the length prefix during the handshake. Default 2, as on TCP. */
+  readonly prefixBytes?: 2 | 4
 }
 
 /** Two connected carriers, and the simulated cable between them. */
@@ -23,7 +27,7 @@ export interface MemoryPair {
 
 /** Creates two connected carriers within this process. */
 export function memoryCarriers(options: MemoryOptions = {}): MemoryPair {
-  const cable = new MemoryCable(options.clock)
+  const cable = new MemoryCable(options)
   const a = new MemoryCarrier(cable, options)
   const b = new MemoryCarrier(cable, options)
   a.join(b)
@@ -34,18 +38,20 @@ export function memoryCarriers(options: MemoryOptions = {}): MemoryPair {
 
 /** Simulates network problems in tests. */
 export class MemoryCable {
+  readonly #schedule: (task: () => void) => void
   readonly #clock: Clock | undefined
   ends: readonly MemoryCarrier[] = []
   isFrozen = false
   #delay = 0
 
-  constructor(clock: Clock | undefined) {
+  constructor({ clock, schedule = setImmediate }: MemoryOptions) {
+    this.#schedule = schedule
     this.#clock = clock
   }
 
-  /** Runs `task` after the current delay. Without one, each chunk takes a turn of the event loop, as on a socket. */
+  /** Runs `task` later, after the current delay. */
   later(task: () => void): void {
-    if (this.#delay === 0) setImmediate(task)
+    if (this.#delay === 0) this.#schedule(task)
     else this.#clock?.after(this.#delay, task)
   }
 
@@ -80,7 +86,7 @@ interface QueuedChunk {
 /** One side of the connection. Its queue holds data that the other side has not received yet. */
 class MemoryCarrier implements Carrier {
   readonly kind = 'memory'
-  readonly prefixBytes = 2
+  readonly prefixBytes: 2 | 4
   readonly remoteAddress = undefined
   readonly remotePort = undefined
   readonly localAddress = undefined
@@ -104,6 +110,7 @@ class MemoryCarrier implements Carrier {
     this.#chunkBytes = options.chunkBytes ?? Number.POSITIVE_INFINITY
     this.#highWater = options.highWater ?? 65_536
     this.#reportsHealth = options.reportsHealth ?? false
+    this.prefixBytes = options.prefixBytes ?? 2
   }
 
   join(peer: MemoryCarrier): void {
