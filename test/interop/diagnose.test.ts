@@ -135,7 +135,7 @@ describeOtp('diagnose', (release) => {
       code: 'ERR_CONNECT_NOT_ALLOWED',
     })
     await erl.waitForOutput(/since it cannot handle/)
-    expect(adviceByCode.ERR_CONNECT_NOT_ALLOWED?.advice).toContain('since it cannot handle')
+    expect(adviceByCode.ERR_CONNECT_NOT_ALLOWED).toContain('since it cannot handle')
   })
 
   it.each([

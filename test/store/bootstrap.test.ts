@@ -184,7 +184,7 @@ describe('a new store', () => {
     const [leaving, staying] = (index === 0 ? nodes : nodes.reverse()) as [TsunagiNode, TsunagiNode]
     const save = vi.fn(async () => void (await leaving.store().put('cart', 'empty', { timeout: 4000 })))
     leaving.expose({ cart: { save } })
-    const saved = expect(staying.proxy<{ save: typeof save }>('cart').save()).rejects.toThrow(WAY_OUT)
+    const saved = expect(staying.proxy<{ save: typeof save }>('cart').save()).rejects.toThrow('is shutting down')
     await seen(() => expect(save).toHaveBeenCalled())
     await Promise.all([saved, leaving.leave()])
 
