@@ -85,6 +85,8 @@ describe('a sensor whose hub has returned with a new disk', () => {
     await sensor.store.ready(WAIT)
     await sensor.store.put('reading', 21, { durability: 'all', ...WAIT })
     await first.node.close()
+    // If the sensor redialed before the hub has founded its new store, the hub would wait instead.
+    await sensor.node.disconnect(HUB)
     renameSync(join(home.path, 'hub'), join(home.path, 'old-disk'))
 
     const hub = await start('hub')

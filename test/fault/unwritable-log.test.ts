@@ -21,19 +21,18 @@ describe.runIf(process.platform === 'linux').each(['a full disk', 'a closed pipe
 
     it.each([
       ['log lines', `stderrLogger.warn({}, 'lost')`],
-      ['process warnings', `node.on('misspelled' + turn, () => {})`],
+      ['process warnings', `emitWarning('lost', 'TSUNAGI_TEST')`],
     ])('a program survives %s', async (_, statement) => {
       const program = `
       import { setImmediate } from 'node:timers/promises'
-      import { silentLogger, stderrLogger } from 'tsunagi'
-      import { startCluster } from 'tsunagi/testing'
-      const { nodes: [node] } = await startCluster(1, { logger: silentLogger })
+      import { stderrLogger } from 'tsunagi'
+      import { emitWarning } from '${new URL('../../src/base/stderr.ts', import.meta.url)}'
       for (let turn = 0; turn < 3; turn++) {
         ${statement}
         await setImmediate()
       }
       process.exit(42)`
-      using started = start(['--input-type=module', '-e', program])
+      using started = start(['--import', 'tsx', '--input-type=module', '-e', program])
       expect(await started.exited).toEqual([42, null])
     })
 
