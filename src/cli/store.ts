@@ -3,6 +3,7 @@ import { groupBy } from '../base/maps.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../erlang/process/process.ts'
 import { atom, type Term, tuple } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { unwrapReply } from '../store/backup/backup-server.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptions, withCliNode } from './cli-node.ts'
@@ -40,7 +41,8 @@ export function list(target: string, options: CliNodeOptions): Promise<void> {
   const show = async (cliNode: TsunagiNode, asked: string): Promise<void> => {
     // A peer that does not answer is left out with a warning, but the node itself must answer.
     const own = { node: { name: asked }, ...(await fetchInventory(cliNode, asked, options.timeout)) }
-    const reports = [own, ...(await fetchReports(cliNode, asked, ['stores'], options))]
+    const all = await fetchReports(cliNode, asked, ['stores'], options)
+    const reports = [own, ...all.filter(({ node }) => !internalsOf(cliNode).clusters.isForeign(node.name))]
     const copies = reports.flatMap(({ node, stores }) => stores?.map((it) => ({ ...it, node: node.name })) ?? [])
     const stores = Array.from(groupBy(copies, ({ name }) => name).values(), ([first]) => first)
     const rows = stores.map(({ name, size, serviceKeys, engine, keep, loader, missing, node }) => [

@@ -63,6 +63,17 @@ describe('tsunagi store', () => {
     ])
   })
 
+  it("lists no store of another application's cluster", async () => {
+    await using shop = await cluster.start('shop', { cluster: 'shop' })
+    await using billing = await cluster.start('billing', { cluster: 'billing' })
+    await shop.store({ name: 'carts', engine: new MemoryCluster().factory() }).ready()
+    await billing.store({ name: 'invoices', engine: new MemoryCluster().factory() }).ready()
+    await shop.connect(billing.name)
+
+    const { output } = await runCommand(['store', 'list', shop.name], cluster)
+    expect(output).toEqual([expect.stringMatching(/^carts /)])
+  })
+
   it('writes only if the version matches', async () => {
     expect(await store('put', 'cli.cas', '1', '--expected', 'absent')).toMatchObject({ code: 0 })
     const again = await store('put', 'cli.cas', '2', '--expected', 'absent')
