@@ -5,7 +5,7 @@ export const PROTOCOL_VERSION = 2
 
 /** What the operator should do about nodes with different protocol versions in one cluster. Memory was the default in 1.x. */
 export const RIVAL_ADVICE =
-  'Stop this node, and follow docs/operate/upgrading.md. Stopping the 1.x nodes first loses their stores in memory.'
+  'Keep only one version running: see docs/operate/upgrading.md. Stopping all 1.x nodes loses their stores in memory.'
 
 /** Says that two nodes cannot work together, with the version of each. */
 export function describeVersions(peer: string, peerVersion: string, self: string): string {
