@@ -537,7 +537,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       if (requests.length === message.requests.length || !this.#replica.acceptsWrites) return
 
       for (const request of message.requests) {
-        if (this.#admission.hasGuardedKey(request)) void this.#admit(peer, request)
+        // Later requests overtake one that is being checked, which must not count against it.
+        if (this.#admission.hasGuardedKey(request)) void this.#admit(peer, { ...request, isResent: false })
       }
     })
     if (message.kind === 'hello' && this.#replica.peers.has(peer)) this.#quota.announceTo(peer)

@@ -146,6 +146,7 @@ const ALL = 1
 const FENCE = 2
 const KEEPS_EXPIRY = 4
 const ENCLOSING = 8
+const RESENT = 16
 
 const fencingToken: Format<number> = (io, token) => io.integer(token)
 
@@ -160,8 +161,8 @@ const request: Format<Request> = (io, given) => {
   const lease = io.optional(given.lease)
   const keeps = io.reader === undefined && keepsExpiry(given) ? KEEPS_EXPIRY : 0
   const fenced = (given.fence === undefined ? 0 : FENCE) | (given.enclosingFences === undefined ? 0 : ENCLOSING)
-  const flags = io.u8((given.all ? ALL : 0) | fenced | keeps)
-  if (flags > (ALL | FENCE | KEEPS_EXPIRY | ENCLOSING)) throw new PackError('unknown flags')
+  const flags = io.u8((given.all ? ALL : 0) | (given.isResent ? RESENT : 0) | fenced | keeps)
+  if (flags > (ALL | FENCE | KEEPS_EXPIRY | ENCLOSING | RESENT)) throw new PackError('unknown flags')
 
   const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
   const enclosingFences =
@@ -175,7 +176,8 @@ const request: Format<Request> = (io, given) => {
   if ((operation.kind !== 'write' && operation.kind !== 'increment') || client === '') {
     throw new PackError('a request is not a write of a client')
   }
-  return { client, request, floor, lease, fence, enclosingFences, all: (flags & ALL) !== 0, operation }
+  const [all, isResent] = [(flags & ALL) !== 0, (flags & RESENT) !== 0]
+  return { client, request, floor, lease, fence, enclosingFences, all, isResent, operation }
 }
 
 /** Whether a request has the flag `KEEPS_EXPIRY`. */

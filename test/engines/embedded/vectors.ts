@@ -89,7 +89,7 @@ const appendOf = (operation: Operation): Append => ({ ...heartbeat, entries: [en
 const submitOf = (...requests: Partial<Request>[]): ReplicaMessage => ({
   kind: 'submit',
   requests: requests.map((request) => ({
-    ...{ ...client, lease: undefined, fence: undefined, all: false, operation: write },
+    ...{ ...client, lease: undefined, fence: undefined, all: false, isResent: false, operation: write },
     ...request,
   })),
 })
@@ -211,6 +211,7 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
   ],
   ['snapshot-received', '070201', { kind: 'snapshot-received', id: 2, index: 1 }],
   ['submit, a write', '080100056240682331070600000101016b0103836101000000', submitOf({})],
+  ['submit, a resent write', '080100056240682331070600100101016b0103836101000000', submitOf({ isResent: true })],
   [
     'submit, writes with a lease and a fence',
     '080200056240682331070606010101016b010383610100000001080600028080808080200101016b0103836101000000',

@@ -18,6 +18,8 @@ export interface Request extends Origin {
   readonly enclosingFences?: readonly number[] | undefined
   /** Requests `all` durability. The leader rejects the request immediately if a node is missing. */
   readonly all: boolean
+  /** The request has been sent before, so a leader may have applied or refused it. */
+  readonly isResent: boolean
 }
 
 /**

@@ -30,8 +30,8 @@ export interface TableListener {
   replaced(changes: Iterator<TableChange | undefined>): void
 }
 
-/** Maximum number of client sessions. The oldest is dropped first. */
-const MAX_SESSIONS = 10_000
+/** Maximum number of client sessions. The least recently used is dropped first. */
+export const MAX_SESSIONS = 10_000
 
 /** Maximum number of outcomes kept per session, regardless of the client's `floor`. */
 const MAX_OUTCOMES = 1_000_000
@@ -119,6 +119,11 @@ export class Table {
   isOver(client: string, request: number): boolean {
     const session = this.#sessions.get(client)
     return session !== undefined && (request < session.floor || session.outcomes.has(request))
+  }
+
+  /** Whether the client may have had a session that was dropped, and with it the record of its applied requests. */
+  mayHaveForgotten(client: string): boolean {
+    return this.#sessions.size >= MAX_SESSIONS && !this.#sessions.has(client)
   }
 
   /**
@@ -308,9 +313,7 @@ export class Table {
   }
 
   #session(client: string): Session {
-    const known = this.#sessions.get(client)
-    if (known !== undefined) return known
-    const session: Session = { floor: 0, outcomes: new Map() }
+    const session: Session = this.#sessions.get(client) ?? { floor: 0, outcomes: new Map() }
     setLatest(this.#sessions, client, session, MAX_SESSIONS)
     return session
   }

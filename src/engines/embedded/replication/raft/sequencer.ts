@@ -1,10 +1,11 @@
+import { setLatest } from '../../../../base/maps.ts'
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import { compareTerms, Version } from '../../../../store/engine/version.ts'
 import { LruIndex } from '../log/eviction.ts'
 import { quotaRefusal } from '../log/growth.ts'
 import { type Increment, type LogEntry, NO_WRITE, type Operation, type Origin, sizeOf } from '../log/log.ts'
 import type { ClientMessage, LeaseAnswer, LeaseLost, Refused, Request } from '../log/messages.ts'
-import { liveAt, type TableChange } from '../log/table.ts'
+import { liveAt, MAX_SESSIONS, type TableChange } from '../log/table.ts'
 import { RequestBacklog } from '../replica/client-requests.ts'
 import { ComputeLeaseTable } from '../replica/compute-leases.ts'
 import type { Followers } from '../replica/followers.ts'
@@ -48,6 +49,8 @@ export class Sequencer {
   readonly #leader: LeaderState
   readonly #keyLeases: ComputeLeaseTable
   readonly #backlog: RequestBacklog
+  /** Each client's highest request that this leader has inherited, or has appended for a peer. */
+  readonly #latestRequests = new Map<string, number>()
   readonly #expiries: LeaderExpiries
   readonly #evictions: LruIndex | undefined
   /** The inherited entries that still have to be indexed. Undefined once indexing is complete. */
@@ -79,7 +82,10 @@ export class Sequencer {
     this.#unindexed = table.entries()
     this.#indexNext()
     owners.lead(table.ephemeral, now)
-    this.#speculative.lead(log.after(table.lastApplied.sequence))
+    const unapplied = log.after(table.lastApplied.sequence)
+    this.#speculative.lead(unapplied)
+    for (const { client, outcomes } of table.sessions()) for (const [request] of outcomes) this.#track(client, request)
+    for (const { client, request } of unapplied) this.#track(client, request)
   }
 
   // Requests
@@ -139,7 +145,10 @@ export class Sequencer {
 
     const refusal = this.#findRefusal(node, request)
     if (refusal !== undefined) return this.#refuse(node, request, refusal)
-    if (node !== options.self && !this.#backlog.add(request)) return this.#refuse(node, request, TOO_MANY_WRITES)
+    if (node !== options.self) {
+      if (!this.#backlog.add(request)) return this.#refuse(node, request, TOO_MANY_WRITES)
+      this.#track(request.client, request.request)
+    }
 
     const at = this.#expiries.wallTime(now)
     const appended =
@@ -152,6 +161,10 @@ export class Sequencer {
     if (lease !== undefined) this.#keyLeases.completed(node, lease, log.last)
     if (lease !== undefined || isLagExempt(request)) this.exactIndex = log.last.sequence
     this.#markWaiting(node, request)
+  }
+
+  #track(client: string, request: number): void {
+    setLatest(this.#latestRequests, client, Math.max(request, this.#latestRequests.get(client) ?? 0), MAX_SESSIONS)
   }
 
   /** @param at when the entry is ordered, in milliseconds since 1970 */
@@ -221,8 +234,20 @@ export class Sequencer {
     }
 
     const key = operation.kind === 'write' ? operation.writes[0]?.key : undefined
-    if (lease === undefined || (key !== undefined && this.#keyLeases.isHeld(node, lease, key))) return undefined
-    return { code: 'ERR_COMPUTE_TIMEOUT', message: 'the lease expired before the value was written' }
+    if (lease !== undefined && (key === undefined || !this.#keyLeases.isHeld(node, lease, key))) {
+      return { code: 'ERR_COMPUTE_TIMEOUT', message: 'the lease expired before the value was written' }
+    }
+    return request.isResent && isNew() ? this.#findResendRefusal(request) : undefined
+  }
+
+  /** Why a resent request that this leader knows nothing of must not be applied now. */
+  #findResendRefusal({ client, request }: Request): Reason | undefined {
+    // A leader has refused it, and the client has missed that. Applying it now would undo the later write.
+    if (request < (this.#latestRequests.get(client) ?? 0)) {
+      return { code: 'ERR_STORE_REFUSED', message: 'a later write has overtaken it' }
+    }
+    if (!this.#replica.table.mayHaveForgotten(client)) return undefined
+    return { code: 'ERR_STORE_REFUSED', message: "it has forgotten which of this node's writes are applied" }
   }
 
   /** A member that only lags is not missing, because it will catch up. Other voters are replaced if they are missing. */

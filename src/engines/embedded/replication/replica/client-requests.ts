@@ -7,7 +7,6 @@ import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Reque
 interface PendingWrite extends Omit<Request, keyof Origin> {
   readonly bytes: number
   sent: boolean
-  /** An earlier leader may have applied the write. */
   isResent: boolean
   outcome: Outcome | undefined
   /** The value written by an increment. */
@@ -136,9 +135,9 @@ export class ClientRequests {
       this.#inFlight.requests++
       this.#inFlight.bytes += write.bytes
 
-      const { operation, lease, fence, enclosingFences, all } = write
+      const { operation, lease, fence, enclosingFences, all, isResent } = write
       const [floor = request] = this.#writes.keys()
-      yield { client: this.#client, request, floor, operation, lease, fence, enclosingFences, all }
+      yield { client: this.#client, request, floor, operation, lease, fence, enclosingFences, all, isResent }
     }
   }
 

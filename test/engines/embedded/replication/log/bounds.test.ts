@@ -5,7 +5,7 @@ import { Version } from '../../../../../src/store/engine/version.ts'
 
 const SESSIONS = 10_000
 
-it('only the latest 10,000 client sessions are kept', () => {
+it('only the 10,000 most recently used client sessions are kept', () => {
   const table = new Table({ read: () => 1 }, { change: () => {}, replaced: () => {} })
   let sequence = 0
   const write = { key: 'k', bytes: new Uint8Array(), ttl: undefined, stale: 0, expected: undefined }
@@ -15,12 +15,14 @@ it('only the latest 10,000 client sessions are kept', () => {
     return table.apply({ version, at: 1000, client, request: 1, floor: 0, operation })
   }
   const first = put('client 0')
-  for (let i = 1; i < SESSIONS; i++) put(`client ${i}`)
+  const second = put('client 1')
+  for (let i = 2; i < SESSIONS; i++) put(`client ${i}`)
   // A repeated request has no effect …
   expect(put('client 0')).toBe(first)
   // … unless its session was dropped.
   put('one more')
-  expect(put('client 0')).not.toBe(first)
+  expect(put('client 0')).toBe(first)
+  expect(put('client 1')).not.toBe(second)
 })
 
 it('a version vector keeps the latest 4,096 terms', () => {

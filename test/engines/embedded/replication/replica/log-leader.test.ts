@@ -94,6 +94,36 @@ describe('a leader', () => {
     expect(only('refused', a.receive('b', submit({ request: 2 })))).toMatchObject([{ request: 2 }])
   })
 
+  it.each([
+    ['committed', 4],
+    ['uncommitted', 3],
+  ])("refuses a resent write if its predecessor's %s entries have a later one instead", (_name, commitIndex) => {
+    const a = startVoter()
+    const later = entries('1b:4').map((it) => ({ ...it, client: 'b#1', request: 2, floor: 1, operation: put('k') }))
+    a.receive('b', append('1b', '1b:3', { entries: later, commitIndex }))
+    a.tick(6000)
+    for (const preVote of [true, false]) a.receive('b', vote('2a', { preVote }))
+    a.receive('b', appended(4, a.now))
+
+    const sent = [1, 2, 3].flatMap((request) => a.receive('b', submit({ request, isResent: true })))
+    expect(only('refused', sent)).toMatchObject([{ request: 1, code: 'ERR_STORE_REFUSED' }])
+  })
+
+  it('refuses a resent write once it may have forgotten that it has applied it', () => {
+    const a = startLeader()
+    a.receive('b', submit({ operation: INCREMENT }))
+    commit(a)
+    const { table } = a.replica
+    const others = Array.from({ length: 10_000 }, (_, n) => ({ client: `other#${n}`, floor: 0, outcomes: [] }))
+    table.load({ ...table.state(), sessions: [...table.sessions(), ...others] })
+
+    const refusals = only('refused', a.receive('b', submit({ operation: INCREMENT, isResent: true })))
+    commit(a)
+    expect(decode(a.replica.read('n')?.bytes as Uint8Array)).toBe(1)
+    expect(refusals).toMatchObject([{ code: 'ERR_STORE_REFUSED' }])
+    expect(only('refused', a.receive('b', submit({ request: 2 })))).toEqual([])
+  })
+
   it('refuses a write under a fence that is not held, unless it has applied that write before', () => {
     const a = startLeader()
     a.receive('b', submit())

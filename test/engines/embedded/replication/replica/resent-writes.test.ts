@@ -52,3 +52,26 @@ describe.each([
     expect(scene.all.map(({ replica }) => replica.table.read('token'))).toEqual([undefined, undefined, undefined])
   })
 })
+
+it('a write whose refusal was lost does not undo a later one when it is resent', () => {
+  const scene = new Scene({ members: ['a', 'b', 'c', 'd', 'e'], durable: true, latency: 1 })
+  const { simulation } = scene
+  const loader = scene.loader()
+  const [writer, missing] = scene.others(loader) as [SimulatedProcess, SimulatedProcess]
+  simulation.kill(missing)
+  scene.run(1000)
+
+  // The loader refuses the first write because a member is missing, and applies the second. The writer hears of neither.
+  simulation.links.mute(loader.name, writer.name)
+  scene.put(writer.name, 'k', 'first', 'all')
+  scene.put(writer.name, 'k', 'second')
+  scene.run(100)
+  simulation.start(missing.name)
+  scene.run(1000)
+  simulation.links.flap(loader.name, writer.name)
+  simulation.links.unmuteAll()
+  scene.run(15_000)
+
+  expect(new Set(scene.all.map(({ replica }) => String(replica.table.read('k')?.bytes)))).toEqual(new Set(['second']))
+  expect([scene.refusals, scene.settlements]).toEqual([[`${writer.name} ERR_NO_LOADER`], [writer.name]])
+})
