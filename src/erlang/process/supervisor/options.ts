@@ -13,6 +13,7 @@ import {
   resolveOptions,
 } from '../../../base/options.ts'
 import { type Atom, isAtom } from '../../term/atom.ts'
+import { isPlainObject } from '../../term/type-guards.ts'
 import { GenServer, type ServerSource } from '../gen-server.ts'
 import { checkSpawnOptions, type ProcessBody, SPAWN_OPTIONS, type SpawnOptions } from '../process.ts'
 import type { ResourceStart } from './resource.ts'
@@ -49,7 +50,7 @@ export interface ChildOptions extends SpawnOptions {
   readonly significant?: boolean | undefined
 }
 
-/** A GenServer: its class, a function that returns one, or an object of handlers. */
+/** A GenServer: its class, a function that returns one, or an object of handlers, which is copied for each start. */
 export interface ServerChild extends ChildOptions {
   readonly server: ServerSource
 }
@@ -196,7 +197,7 @@ export function resolveChild(child: ChildSpec, autoShutdown: ResolvedSupervisor[
   }
 
   checkSpawnOptions(spawn)
-  if (server !== undefined) return { ...common, server: checkServer(server), spawn }
+  if (server !== undefined) return { ...common, server: resolveServer(server, restart), spawn }
   if (process !== undefined) return { ...common, process: fn(process, 'process'), spawn }
   // The wrapper process must trap exits, or the resource would not be closed.
   return { ...common, start: fn(start, 'start'), spawn: { ...spawn, trapExit: true } }
@@ -207,10 +208,19 @@ export function childKey(id: string | Atom): string {
   return isAtom(id) ? id.name : id
 }
 
-function checkServer(server: ServerSource): ServerSource {
-  const isValidType = typeof server === 'function' || (typeof server === 'object' && server !== null)
-  if (!isValidType || server instanceof GenServer) {
+/** A restart must discard the state that may have caused the crash, so each start gets its own object of handlers. */
+function resolveServer(server: ServerSource, restart: Restart): ServerSource {
+  if (typeof server === 'function') return server
+  if (!isObject(server) || server instanceof GenServer) {
     throw new OptionError('server', server, 'a class, a function that returns a server, or an object of handlers')
   }
-  return server
+  if (restart === 'temporary') return server
+  // An object in a field may be the server's state or a shared resource, so it can be neither kept nor copied.
+  if (isPlainObject(server) && !Object.values(server).some(isObject)) return () => ({ ...server })
+  const message = 'server: this object would keep its state across restarts, so pass a function that returns a new one'
+  throw new OptionError('server', undefined, '', message)
+}
+
+function isObject(value: unknown): boolean {
+  return typeof value === 'object' && value !== null
 }

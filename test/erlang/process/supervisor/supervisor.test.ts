@@ -50,6 +50,33 @@ async function crash(supervisor: Supervisor, id: string, reason: Term = KILL): P
   await supervisor.countChildren()
 }
 
+describe('an object of handlers', () => {
+  it('restarts with the fields that it was given', async () => {
+    const server = {
+      count: 0,
+      handleCall(this: { count: number; added?: number }) {
+        this.added = (this.added ?? 0) + 1
+        return [++this.count, this.added]
+      },
+    }
+    const supervisor = await a.system.supervise({ children: [{ id: 'a', server }] })
+    const call = async () => a.system.call((await pidOf(supervisor, 'a')) as Pid, 'next')
+    await call()
+    expect(await call()).toEqual([2, 2])
+    await crash(supervisor, 'a')
+    expect(await call()).toEqual([1, 1])
+  })
+
+  it.each([
+    ['holds an object', { items: [], handleCall: () => 1 }],
+    ['is an instance', new (class Handlers {})()],
+  ])('is refused if it %s, whose state would survive a restart', async (_name, server) => {
+    const supervisor = await a.system.supervise({})
+    await expect(supervisor.startChild({ server })).rejects.toThrow('pass a function that returns a new one')
+    await supervisor.startChild({ server, restart: 'temporary' })
+  })
+})
+
 describe('a supervisor', () => {
   it('starts its children in order and stops them in reverse order', async () => {
     const supervisor = await a.system.supervise({ name: 'app', children: ['a', 'b', 'c'].map((id) => worker(id)) })
