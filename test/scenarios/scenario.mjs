@@ -45,6 +45,8 @@ export async function openScenario({ timeoutMs = 240_000 } = {}) {
     JOB_LOG: jobLog,
     NODE_ENV: 'production',
     PATH: process.env.PATH,
+    // An EPMD inherits the nodes that an earlier one on its port has left in this directory.
+    TMPDIR: home,
   }
   return { ...settings, env, jobLog, log, finish }
 }
