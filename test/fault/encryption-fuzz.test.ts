@@ -4,9 +4,9 @@ import { connect } from 'node:net'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ourFlags } from '../../src/erlang/link/flags.ts'
-import { advanceHandshake, startHandshake } from '../../src/erlang/link/handshake.ts'
+import { Handshake } from '../../src/erlang/link/handshake.ts'
+import type { HandshakeConfig } from '../../src/erlang/link/handshake-config.ts'
 import * as wire from '../../src/erlang/link/handshake-messages.ts'
-import type { HandshakeConfig } from '../../src/erlang/link/handshake-state.ts'
 import { Cluster } from '../support/cluster.ts'
 import { behindRelay, framed } from '../support/relay.ts'
 import { seed } from '../support/seed.ts'
@@ -52,11 +52,11 @@ const scripts = [
 /** Runs both rounds. Returns the kind of link, or the code of the error. */
 function run(first: HandshakeConfig, messages: readonly Uint8Array[]): string {
   let config: HandshakeConfig = { ...first, negotiation: { refusesPlaintext: () => undefined, sameMachine: mine } }
-  let step = startHandshake(config)
+  let handshake = new Handshake(config)
+  handshake.start()
   const events = messages.map((message) => ({ on: 'message', message }) as const)
   for (const event of [...events, { on: 'closed', error: undefined } as const]) {
-    step = advanceHandshake(config, step.state, event)
-    const last = step.actions.at(-1)
+    const last = handshake.advance(event).at(-1)
     if (last?.do === 'done') return config.binding?.().kind ?? 'plain'
     if (last?.do === 'fail') {
       expect(last.error.cause).toBeUndefined()
@@ -64,7 +64,8 @@ function run(first: HandshakeConfig, messages: readonly Uint8Array[]): string {
     }
     if (last?.do !== 'upgrade') continue
     config = { ...first, binding: () => last.binding ?? certificate }
-    step = startHandshake(config)
+    handshake = new Handshake(config)
+    handshake.start()
   }
   throw new Error('the handshake did not end')
 }

@@ -22,8 +22,8 @@ import { createHash, randomBytes } from 'node:crypto'
 import { readFileSync, readlinkSync } from 'node:fs'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import type { Carrier } from './carrier.ts'
+import type { HandshakeConfig } from './handshake-config.ts'
 import { LOCAL_NONCE_BYTES, type SameMachine } from './handshake-messages.ts'
-import type { HandshakeConfig } from './handshake-state.ts'
 
 /** Describes a connection that may qualify for the shortcut. Returns undefined if it must be encrypted. */
 export function describeSameMachine(carrier: Carrier, role: HandshakeConfig['role']): SameMachine | undefined {

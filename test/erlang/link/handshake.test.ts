@@ -2,18 +2,16 @@
 import { describe, expect, it } from 'vitest'
 import { ConnectError } from '../../../src/erlang/link/errors.ts'
 import { DFLAG, MANDATORY_25, ourFlags } from '../../../src/erlang/link/flags.ts'
-import { advanceHandshake, startHandshake, validateDialTarget } from '../../../src/erlang/link/handshake.ts'
+import {
+  Handshake,
+  type HandshakeAction,
+  type HandshakeEvent,
+  validateDialTarget,
+} from '../../../src/erlang/link/handshake.ts'
+import type { AcceptConfig, DialConfig, HandshakeConfig } from '../../../src/erlang/link/handshake-config.ts'
+import { resolveCollision } from '../../../src/erlang/link/handshake-config.ts'
 import * as wire from '../../../src/erlang/link/handshake-messages.ts'
 import { digest, type Status } from '../../../src/erlang/link/handshake-messages.ts'
-import type {
-  AcceptConfig,
-  DialConfig,
-  HandshakeAction,
-  HandshakeConfig,
-  HandshakeEvent,
-  HandshakeState,
-} from '../../../src/erlang/link/handshake-state.ts'
-import { resolveCollision } from '../../../src/erlang/link/handshake-state.ts'
 
 const A = { name: 'a@127.0.0.1', creation: 11 }
 const B = { name: 'b@127.0.0.1', creation: 22 }
@@ -35,23 +33,18 @@ function acceptAsB(more: Partial<AcceptConfig> = {}): AcceptConfig {
 
 /** A state machine with all its actions. */
 class Side {
-  readonly config: HandshakeConfig
+  readonly #handshake: Handshake
   readonly actions: HandshakeAction[] = []
   /** Messages that the other side has not received yet. */
   outbox: Uint8Array[] = []
-  state: HandshakeState
 
   constructor(config: HandshakeConfig) {
-    this.config = config
-    const step = startHandshake(config)
-    this.state = step.state
-    this.#note(step.actions)
+    this.#handshake = new Handshake(config)
+    this.#note(this.#handshake.start())
   }
 
   take(event: HandshakeEvent): this {
-    const step = advanceHandshake(this.config, this.state, event)
-    this.state = step.state
-    this.#note(step.actions)
+    this.#note(this.#handshake.advance(event))
     return this
   }
 
@@ -346,7 +339,7 @@ describe('a failed handshake says why:', () => {
       side.take({ on: 'closed', error: undefined })
       // A peer that closes the connection after "alive" has noticed the existing link itself.
       expect(side.error.code).toBe(side === sides.at(-1) ? 'ERR_CONNECT_ALREADY_CONNECTED' : 'ERR_CONNECT_CLOSED')
-      expect(side.state.phase).toBe('over')
+      expect(side.take({ on: 'timeout', ms: 1 }).outcome).toHaveLength(1)
     }
   })
 

@@ -1,22 +1,6 @@
-import { ConnectError } from './errors.ts'
-import { DFLAG, flagNames, MANDATORY_25 } from './flags.ts'
-import type { Binding, HandshakeVersion, SameMachine } from './handshake-messages.ts'
-
-/*
- * The types of the handshake's state machine: (state, event) → (state, actions). It does not use the carrier or the
- * clock, and its only side effects are in the functions of its configuration.
- *
- *   dialler                                      acceptor
- *   ── send_name ─────────────────────────────→  await-name
- *   await-status      ←──────────────── status ──
- *   ── true, after "alive" ───────────────────→  await-alive-answer
- *   await-challenge   ←───────────── challenge ──
- *   ── complement, if it began with version 5 →  await-complement
- *   ── challenge_reply ───────────────────────→  await-reply
- *   await-ack         ←───────── challenge_ack ──
- *
- * Between Tsunagi nodes, the first round ends at the status, with an `upgrade`. The second round runs to the end.
- */
+import type { ConnectError } from './errors.ts'
+import { DFLAG } from './flags.ts'
+import type { Binding, SameMachine } from './handshake-messages.ts'
 
 /** A node's name and creation. */
 export interface Identity {
@@ -105,56 +89,6 @@ export interface HandshakePeer extends Identity {
  */
 export type AdmissionStatus = 'ok' | 'ok_simultaneous' | 'alive'
 
-export type DialerState =
-  | { readonly phase: 'await-status' }
-  | { readonly phase: 'await-challenge'; readonly welcome: AdmissionStatus }
-  | {
-      readonly phase: 'await-ack'
-      readonly welcome: AdmissionStatus
-      readonly peer: HandshakePeer
-      readonly challenge: number
-    }
-
-export type AcceptorState =
-  | { readonly phase: 'await-name' }
-  | { readonly phase: 'await-alive-answer'; readonly accepted: Accepted }
-  | { readonly phase: 'await-complement'; readonly accepted: Accepted; readonly challenge: number }
-  | { readonly phase: 'await-reply'; readonly accepted: Accepted; readonly challenge: number }
-
-/** A dialing node that has been admitted but not yet authenticated. */
-export interface Accepted {
-  readonly peer: HandshakePeer
-  readonly version: HandshakeVersion
-  /** The flags that this node announces to it. */
-  readonly ownFlags: bigint
-  /** Whether it replaces an existing link. */
-  readonly replaces: boolean
-}
-
-export type HandshakeState = DialerState | AcceptorState | { readonly phase: 'over' }
-
-export type HandshakeEvent =
-  /** A complete message without its length prefix. */
-  | { readonly on: 'message'; readonly message: Uint8Array }
-  /** The timer of `ms` milliseconds has expired. */
-  | { readonly on: 'timeout'; readonly ms: number }
-  /** The connection has closed, normally or with an error. */
-  | { readonly on: 'closed'; readonly error: Error | undefined }
-  /** The peer announced a message above the limit. `hint` names another protocol that it seems to use. */
-  | { readonly on: 'too-long'; readonly bytes: number; readonly limit: number; readonly hint?: string | undefined }
-
-export type HandshakeAction =
-  | { readonly do: 'send'; readonly message: Uint8Array }
-  /** The peer has completed a step, so the timeout restarts for the next step. */
-  | { readonly do: 'restart-timer' }
-  /** The peer is authenticated, so its old link must be closed now. The final `send` follows. */
-  | { readonly do: 'replace'; readonly peerName: string }
-  /** Both nodes are Tsunagi nodes. Begin the second round: with `binding` if there is one, and otherwise inside TLS. */
-  | { readonly do: 'upgrade'; readonly binding: Binding | undefined }
-  | { readonly do: 'done'; readonly result: HandshakeResult }
-  /** Send the queued messages, then close. */
-  | { readonly do: 'fail'; readonly error: ConnectError }
-
 /** The result of a complete handshake. */
 export interface HandshakeResult {
   readonly peer: HandshakePeer
@@ -164,40 +98,6 @@ export interface HandshakeResult {
   readonly flags: bigint
   /** The status with which the peer admitted this node. Undefined for incoming connections. */
   readonly welcome?: AdmissionStatus
-}
-
-/** The result of an event. */
-export interface HandshakeStep {
-  readonly state: HandshakeState
-  readonly actions: readonly HandshakeAction[]
-}
-
-function step(state: HandshakeState, messages: readonly Uint8Array[], last: HandshakeAction): HandshakeStep {
-  return { state, actions: [...messages.map((message) => ({ do: 'send', message }) as const), last] }
-}
-
-/** Sends `messages`, then continues in `state` and restarts the timer. */
-export function proceed(state: HandshakeState, ...messages: readonly Uint8Array[]): HandshakeStep {
-  return step(state, messages, { do: 'restart-timer' })
-}
-
-/** Sends `messages`, then ends the first round. */
-export function upgrade(binding: Binding | undefined, ...messages: readonly Uint8Array[]): HandshakeStep {
-  return step({ phase: 'over' }, messages, { do: 'upgrade', binding })
-}
-
-/** Sends `messages`, then fails the handshake. */
-export function fail(error: ConnectError, ...messages: readonly Uint8Array[]): HandshakeStep {
-  return step({ phase: 'over' }, messages, { do: 'fail', error })
-}
-
-/** Returns an error if the peer lacks required flags. */
-export function missingFlags(peer: HandshakePeer): ConnectError | undefined {
-  const missing = MANDATORY_25 & ~peer.flags
-  if (missing === 0n) return undefined
-  const names = flagNames(missing).join(', ')
-  const reason = `${peer.name} lacks capabilities that this node requires (${names}): it must run OTP 25 or newer`
-  return new ConnectError('ERR_CONNECT_FLAGS', peer.name, reason, { permanent: true })
 }
 
 /** Whether a node with these flags is hidden: it does not announce PUBLISHED. */
