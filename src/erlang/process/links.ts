@@ -6,7 +6,7 @@ import { type LinkEnd, type Peer, PeerLink, type ProcessEntry } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
 import { reasonForLocalReceiver } from './send.ts'
 
-// Links between processes. Operations requested by local processes come first, followed by handlers for peer signals.
+// Links between processes, as local processes request them. `peer-signals.ts` handles the requests of peers.
 
 /** @throws TsunagiError `ERR_NOPROC` if the local process `pid` doesn't exist and `process` doesn't trap exits. */
 export function link(table: ProcessTable, process: ProcessEntry, pid: Pid): void {
@@ -69,39 +69,14 @@ export function breakLinks(table: ProcessTable, process: ProcessEntry, ends: Ite
   }
 }
 
-/** Handles LINK. Ignored if a link already exists, even one that is waiting for its UNLINK_ID_ACK. */
-export function handleLink(process: ProcessEntry, peer: Peer, from: Pid): void {
-  if (process.linkTo(from) === undefined) addPeerLink(process, peer, from)
-}
-
-/** Handles UNLINK_ID and UNLINK. If this node is also unlinking, the link is kept until its UNLINK_ID_ACK arrives. */
-export function handleUnlink(process: ProcessEntry, from: Pid): void {
-  const end = process.linkTo(from)
-  if (end instanceof PeerLink && end.active) removePeerLink(end)
-}
-
-/** Handles UNLINK_ID_ACK. */
-export function handleUnlinkAck(process: ProcessEntry, from: Pid, id: number | bigint): void {
-  const end = process.linkTo(from)
-  if (end instanceof PeerLink && !end.active && Number(id) === end.unlinking) removePeerLink(end)
-}
-
-/** Handles EXIT: the linked process has exited. A link that is being removed no longer delivers the exit signal. */
-export function handleExit(process: ProcessEntry, from: Pid, reason: Term, bytes?: number): void {
-  const end = process.linkTo(from)
-  if (!(end instanceof PeerLink)) return
-  removePeerLink(end)
-  if (end.active) process.receiveExit('link', from, reason, bytes)
-}
-
-function addPeerLink(process: ProcessEntry, peer: Peer, pid: Pid): PeerLink {
+export function addPeerLink(process: ProcessEntry, peer: Peer, pid: Pid): PeerLink {
   const created = new PeerLink(process, peer, pid)
   process.setLink(pid, created)
   peer.links.add(created)
   return created
 }
 
-function removePeerLink(end: PeerLink): void {
+export function removePeerLink(end: PeerLink): void {
   end.peer.links.delete(end)
   end.process.forgetLink(end.pid)
 }

@@ -10,8 +10,7 @@ import type { ProcessTable } from './process-table.ts'
 import type { References, ReferenceUse } from './references.ts'
 import { type Watchable, Watcher } from './watchers.ts'
 
-// Monitors between processes. Operations requested by local processes come first, followed by handlers for peer
-// signals.
+// Monitors between processes. Those that local processes hold come first, followed by those that peers hold.
 
 const PROCESS = atom('process')
 
@@ -125,24 +124,6 @@ export function handleMonitor(
   const created = new PeerMonitor(ref, peer, from, byPid ? undefined : target, process, hooks)
   peer.monitors.add(ref, created)
   process.watch(created)
-}
-
-/** Handles DEMONITOR_P. */
-export function handleDemonitor(table: ProcessTable, node: Atom, from: Pid, ref: Reference): void {
-  const monitors = table.peers.get(node)?.monitors
-  const found = monitors?.get(ref)
-  if (found === undefined || !found.from.equals(from)) return
-  monitors?.delete(ref)
-  found.cancel()
-}
-
-/** Handles MONITOR_P_EXIT. Ignored unless it comes from the node that the monitor or call is watching. */
-export function handleMonitorExit(table: ProcessTable, node: Atom, ref: Reference, reason: Term): void {
-  const watcher = table.references.find(ref)?.watcher
-  const peer = table.peers.get(node)
-  if (watcher === undefined || peer === undefined || watcher.target !== peer) return
-  peer.unwatch(watcher)
-  watcher.down(reason)
 }
 
 /**

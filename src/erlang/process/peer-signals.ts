@@ -4,9 +4,9 @@ import { Pid, Reference } from '../term/identifiers.ts'
 import type { DecodeOptions, Term } from '../term/term.ts'
 import { NOPROC } from './exit-reason.ts'
 import { GEN_CALL, isFromTuple } from './gen.ts'
-import { handleExit, handleLink, handleUnlink, handleUnlinkAck } from './links.ts'
-import { failRemoteCall, handleDemonitor, handleMonitor, handleMonitorExit } from './monitors.ts'
-import type { MonitorHooks } from './peer.ts'
+import { addPeerLink, removePeerLink } from './links.ts'
+import { failRemoteCall, handleMonitor } from './monitors.ts'
+import { type MonitorHooks, PeerLink } from './peer.ts'
 import type { ProcessTable } from './process-table.ts'
 import { RemoteSpawn, SPAWN_MONITORED } from './remote-spawn.ts'
 import type { MessageReceiver, UnlinkId } from './router.ts'
@@ -42,29 +42,36 @@ export class PeerSignals<Request> {
     return this.#table.references.find(alias)?.receiver
   }
 
+  /** Ignored if a link already exists, even one that is waiting for its UNLINK_ID_ACK. */
   link(from: Pid, to: Pid): void {
     this.#checkLinkAndMonitorLimit()
     const process = this.#table.find(to)
     if (process === undefined) this.#table.router.exit(to, from, NOPROC)
-    else handleLink(process, this.#table.peer(this.#peer), from)
+    else if (process.linkTo(from) === undefined) addPeerLink(process, this.#table.peer(this.#peer), from)
   }
 
-  /** An `id` of undefined means the old UNLINK (4), which is not acknowledged. */
+  /**
+   * If this node is also unlinking, the link is kept until its UNLINK_ID_ACK arrives. An `id` of undefined means the old
+   * UNLINK (4), which is not acknowledged.
+   */
   unlink(id: UnlinkId | undefined, from: Pid, to: Pid): void {
-    const process = this.#table.find(to)
-    if (process !== undefined) handleUnlink(process, from)
+    const end = this.#table.find(to)?.linkTo(from)
+    if (end instanceof PeerLink && end.active) removePeerLink(end)
     // The protocol requires this even if there is no such link or process.
     if (id !== undefined) this.#table.router.unlinkAck(id, to, from)
   }
 
   unlinkAck(id: UnlinkId, from: Pid, to: Pid): void {
-    const process = this.#table.find(to)
-    if (process !== undefined) handleUnlinkAck(process, from, id)
+    const end = this.#table.find(to)?.linkTo(from)
+    if (end instanceof PeerLink && !end.active && Number(id) === end.unlinking) removePeerLink(end)
   }
 
+  /** A linked process has exited. A link that is being removed no longer delivers the exit signal. */
   exit(from: Pid, to: Pid, reason: Term, bytes?: number): void {
-    const process = this.#table.find(to)
-    if (process !== undefined) handleExit(process, from, reason, bytes)
+    const end = this.#table.find(to)?.linkTo(from)
+    if (!(end instanceof PeerLink)) return
+    removePeerLink(end)
+    if (end.active) end.process.receiveExit('link', from, reason, bytes)
   }
 
   exit2(from: Pid, to: Pid | Atom | Reference, reason: Term, bytes?: number): void {
@@ -83,11 +90,17 @@ export class PeerSignals<Request> {
   }
 
   demonitor(from: Pid, _target: Pid | Atom, ref: Reference): void {
-    handleDemonitor(this.#table, this.#peer, from, ref)
+    const monitors = this.#table.peers.get(this.#peer)?.monitors
+    if (monitors?.get(ref)?.from.equals(from)) monitors.delete(ref)?.cancel()
   }
 
+  /** Ignored unless it comes from the node that the monitor or call is watching. */
   monitorExit(_from: Pid | Atom, _to: Pid, ref: Reference, reason: Term): void {
-    handleMonitorExit(this.#table, this.#peer, ref, reason)
+    const watcher = this.#table.references.find(ref)?.watcher
+    const peer = this.#table.peers.get(this.#peer)
+    if (watcher === undefined || peer === undefined || watcher.target !== peer) return
+    peer.unwatch(watcher)
+    watcher.down(reason)
   }
 
   /** Called when a message was discarded. If its first two elements identify a call, fails that call with the error. */

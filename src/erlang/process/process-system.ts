@@ -10,7 +10,7 @@ import { abcast, call, type MultiCallResult, multiCall } from './call.ts'
 import type { CallTracer } from './call-trace.ts'
 import { KILLED, SHUTDOWN } from './exit-reason.ts'
 import type { ServerRef, ServerSource } from './gen-server.ts'
-import { handleLink } from './links.ts'
+import { addPeerLink } from './links.ts'
 import { ExternalCaller, LocalProcess, makeProcess } from './local-process.ts'
 import { LocalServer, LocalServerRef, STOP_DELAY_MS } from './local-server.ts'
 import { handleMonitor } from './monitors.ts'
@@ -161,7 +161,7 @@ export class ProcessSystem {
   spawnFor(from: Pid, ties: SpawnRelations, body: SpawnedBody): Pid {
     const process = this.#createProcess(LocalProcess, {})
     const { nodeAtom } = from
-    if (ties.link) handleLink(process, this.#table.peer(nodeAtom), from)
+    if (ties.link) addPeerLink(process, this.#table.peer(nodeAtom), from)
     if (ties.monitor !== undefined) handleMonitor(this.#table, nodeAtom, from, process.pid, ties.monitor, ties)
     if (ties.ended !== undefined) process.watch(new ExitListener(process, ties.ended))
     soon(() => process.run((self) => body(self, (reason) => process.end(reason))))
