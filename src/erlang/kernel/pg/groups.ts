@@ -234,8 +234,6 @@ function addEvent(events: PgEvent[], type: PgEvent['type'], group: Term, pids: r
   if (pids.length > 0) events.push({ type, group, pids })
 }
 
-/** Bags with fewer pids than this use a linear search instead of an index. */
-const INDEX_THRESHOLD = 9
 /** With a serial below this, a pid's serial and ID fit into one safe integer. */
 const PACKED_SERIAL_LIMIT = 2 ** 21
 
@@ -246,68 +244,25 @@ export function pidKey(pid: Pid): number | string {
 
 /** An unordered multiset of pids from one node incarnation. Adding and removing take O(1). */
 export class PidMultiset {
-  /** The distinct pids. */
-  readonly #pids: Pid[] = []
-  /** The index of each pid in the list, built once the list is long. */
-  #indexes: Map<number | string, number> | undefined
-  /** For pids that occur more than once: the number of extra occurrences. */
-  #duplicates: Map<number | string, number> | undefined
-  #size = 0
-
+  readonly #entries = new Map<number | string, { readonly pid: Pid; count: number }>()
   /** The number of pids, including duplicates. */
-  get size(): number {
-    return this.#size
-  }
+  size = 0
 
   add(pid: Pid): void {
-    this.#size++
-    if (this.#indexOf(pid) !== undefined) {
-      const key = pidKey(pid)
-      this.#duplicates ??= new Map()
-      this.#duplicates.set(key, (this.#duplicates.get(key) ?? 0) + 1)
-      return
-    }
-
-    this.#indexes?.set(pidKey(pid), this.#pids.length)
-    this.#pids.push(pid)
-    if (this.#indexes === undefined && this.#pids.length >= INDEX_THRESHOLD) {
-      this.#indexes = new Map(this.#pids.map((each, index) => [pidKey(each), index]))
-    }
+    getOrAdd(this.#entries, pidKey(pid), () => ({ pid, count: 0 })).count++
+    this.size++
   }
 
   /** Removes one occurrence of a pid. Returns false if there is none. */
   take(pid: Pid): boolean {
-    const index = this.#indexOf(pid)
-    if (index === undefined) return false
-    this.#size--
-    const key = pidKey(pid)
-    const more = this.#duplicates?.get(key)
-    if (more === undefined) this.#removeAt(index, key)
-    else if (more === 1) this.#duplicates?.delete(key)
-    else this.#duplicates?.set(key, more - 1)
+    const entry = this.#entries.get(pidKey(pid))
+    if (entry === undefined) return false
+    if (--entry.count === 0) this.#entries.delete(pidKey(pid))
+    this.size--
     return true
   }
 
   *[Symbol.iterator](): Generator<Pid, void, undefined> {
-    yield* this.#pids
-    if (this.#duplicates === undefined || this.#duplicates.size === 0) return
-    for (const pid of this.#pids) {
-      for (let more = this.#duplicates.get(pidKey(pid)) ?? 0; more > 0; more--) yield pid
-    }
-  }
-
-  #indexOf(pid: Pid): number | undefined {
-    if (this.#indexes !== undefined) return this.#indexes.get(pidKey(pid))
-    const index = this.#pids.findIndex((each) => each.id === pid.id && each.serial === pid.serial)
-    return index === -1 ? undefined : index
-  }
-
-  /** Fills the gap with the last pid. */
-  #removeAt(index: number, key: number | string): void {
-    this.#indexes?.delete(key)
-    const last = this.#pids.pop() as Pid
-    if (index === this.#pids.length) return
-    this.#pids[index] = last
-    this.#indexes?.set(pidKey(last), index)
+    for (const { pid, count } of this.#entries.values()) for (let i = 0; i < count; i++) yield pid
   }
 }
