@@ -11,23 +11,19 @@ import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import { checkName, type HasPid } from '../../process/address.ts'
 import { ReferenceMap } from '../../process/references.ts'
-import { floatValue, funParts, recordParts, termKey } from '../../term/equal.ts'
+import { beamKey, floatValue, termKey } from '../../term/equal.ts'
 import {
   type Atom,
   atom,
   decode,
   encode,
-  Fun,
-  ImproperList,
   isAtom,
   isTuple,
-  NativeRecord,
   Pid,
   type Reference,
   type Term,
   tuple,
 } from '../../term/index.ts'
-import { entries, isMapLike } from '../../term/term.ts'
 import type { ClusterGroups } from '../mesh/cluster-groups.ts'
 import type { PgEvent } from './groups.ts'
 import { type NodeFinder, ScopeServer } from './scope-server.ts'
@@ -358,21 +354,12 @@ export function copyGroupName(group: Term): Term {
  * the name's `termKey`.
  */
 export function rejectNegativeZero(group: Term, key: unknown): void {
-  if (typeof key !== 'string' || !key.includes('f-0;') || !hasNegativeZero(group)) return
-  throw new OptionError('group', group, 'a name without -0.0, which OTP 25 and 26 treat as 0.0')
-}
-
-function hasNegativeZero(term: Term): boolean {
-  return Object.is(floatValue(term), -0) || subterms(term).some(hasNegativeZero)
-}
-
-function subterms(term: Term): readonly Term[] {
-  if (typeof term !== 'object' || term === null || term instanceof Uint8Array) return []
-  if (Array.isArray(term)) return term
-  if (term instanceof ImproperList) return [...term.elements, term.tail]
-  if (term instanceof Fun) return funParts(term)
-  if (term instanceof NativeRecord) return recordParts(term)
-  return isMapLike(term) ? Array.from(entries(term)).flat() : []
+  if (typeof key !== 'string' || !key.includes('f-0;')) return
+  // A string can contain the same characters, so check each part that goes into the key.
+  beamKey(group, Number.POSITIVE_INFINITY, (part) => {
+    if (!Object.is(floatValue(part), -0)) return part
+    throw new OptionError('group', group, 'a name without -0.0, which OTP 25 and 26 treat as 0.0')
+  })
 }
 
 /** Options for `scope.monitor` and `scope.monitorScope`. */
