@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '../../../base/clock.ts'
+import { setLatest } from '../../../base/maps.ts'
 import type { Atom } from '../../term/index.ts'
 import type { GlobalState } from './global-state.ts'
 import { OLDEST_VERSION, type ServerMessage } from './messages.ts'
@@ -141,7 +142,6 @@ export class PartitionGuard {
 
   close(): void {
     for (const node of this.#newcomers.keys()) this.stopWaitingFor(node)
-    this.#lost.clear()
   }
 
   /** Removes a node from our partition (`handle_nodedown`). */
@@ -187,7 +187,7 @@ type Integer = number | bigint
 interface Report {
   readonly creation: Integer
   readonly operation: Integer
-  readonly timer: Timer
+  readonly expiresAt: number
 }
 
 /** How long a report is remembered: one hour, like OTP's `?lost_conn_info_cleanup_time`. */
@@ -204,10 +204,6 @@ export class LostConnections {
     this.#clock = clock
   }
 
-  get size(): number {
-    return this.#reports.size
-  }
-
   /**
    * Records a report. Returns false if this report, or a later one for the same connection, was already seen.
    *
@@ -217,23 +213,11 @@ export class LostConnections {
   isNew(from: Atom, creation: Integer, operation: Integer, to: Atom): boolean {
     // Node names contain no line feeds.
     const key = `${from.name}\n${to.name}`
+    const now = this.#clock.now()
     const seen = this.#reports.get(key)
-    if (seen !== undefined && seen.creation === creation && operation <= seen.operation) return false
+    if (seen?.creation === creation && operation <= seen.operation && now < seen.expiresAt) return false
 
-    this.#forget(key)
-    const [oldest] = this.#reports.keys()
-    if (oldest !== undefined && this.#reports.size >= MAX_REPORTS) this.#forget(oldest)
-    const timer = this.#clock.after(REPORT_TTL_MS, () => this.#reports.delete(key))
-    this.#reports.set(key, { creation, operation, timer })
+    setLatest(this.#reports, key, { creation, operation, expiresAt: now + REPORT_TTL_MS }, MAX_REPORTS)
     return true
-  }
-
-  clear(): void {
-    for (const key of [...this.#reports.keys()]) this.#forget(key)
-  }
-
-  #forget(key: string): void {
-    this.#reports.get(key)?.timer.cancel()
-    this.#reports.delete(key)
   }
 }

@@ -16,18 +16,16 @@ it('relays each report of a lost connection once, and remembers the latest one f
   const isNewAfterRestart = (): boolean => lost.isNew(a, 2, 1, b)
   expect(isNewAfterRestart()).toBe(true)
   clock.advance(HOUR_MS - 1)
-  expect([isNewAfterRestart(), lost.size]).toEqual([false, 1])
+  expect(isNewAfterRestart()).toBe(false)
   clock.advance(1)
   expect(isNewAfterRestart()).toBe(true)
-  lost.clear()
-  expect([lost.size, clock.pending]).toEqual([0, 0])
 })
 
-it('forgets the oldest report and its timer beyond 10,000 reports', () => {
-  const clock = new FakeClock()
-  const lost = new LostConnections(clock)
+it('forgets the oldest report beyond 10,000 reports', () => {
+  const lost = new LostConnections(new FakeClock())
   const nodes = Array.from({ length: 100 }, (_, i) => atom(`n${i}@host`))
   lost.isNew(a, 1, 1, b)
   for (const from of nodes) for (const to of nodes) lost.isNew(from, 1, 1, to)
-  expect([lost.size, clock.pending, lost.isNew(a, 1, 1, b)]).toEqual([10_000, 10_000, true])
+  const second = atom('n0@host')
+  expect([lost.isNew(second, 1, 1, second), lost.isNew(a, 1, 1, b)]).toEqual([false, true])
 })
