@@ -1,9 +1,9 @@
 import { afterEach, describe, expect, it } from 'vitest'
 import type { Logger } from '../../../src/base/logger.ts'
 import type { Carrier } from '../../../src/erlang/link/carrier.ts'
-import { ConnectError } from '../../../src/erlang/link/errors.ts'
+import type { ConnectError } from '../../../src/erlang/link/errors.ts'
 import { ourFlags } from '../../../src/erlang/link/flags.ts'
-import { FailureLog, Listener, type ListenerOptions } from '../../../src/erlang/link/listener.ts'
+import { Listener, type ListenerOptions } from '../../../src/erlang/link/listener.ts'
 import { memoryCarriers } from '../../../src/erlang/link/memory.ts'
 import { type Established, Setup } from '../../../src/erlang/link/setup.ts'
 import { dialTcp, listenTcp } from '../../../src/erlang/link/tcp.ts'
@@ -207,31 +207,36 @@ describe('a listener', () => {
 })
 
 describe('the log of failures', () => {
-  const cookie = new ConnectError('ERR_CONNECT_COOKIE', A.name, 'wrong cookie')
+  /** Returns a function that fails one handshake from an address, and resolves to the level that it was logged at. */
+  function failing() {
+    const { listener, logger, clock, failures, until } = harness()
+    const fail = async (remoteAddress: string, cause: 'cookie' | 'garbage' = 'cookie'): Promise<string | undefined> => {
+      const { a, b } = memoryCarriers()
+      const before = failures.length
+      listener.accept(Object.assign(b, { remoteAddress }))
+      if (cause === 'cookie') dialler(a, clock, 'wrong').result.catch(() => {})
+      else a.write(Buffer.from('garbage'))
+      await until(() => failures.length > before)
+      return logger.lines.at(-1)?.split(' ')[0]
+    }
+    return { clock, fail }
+  }
 
-  it('warns again after ten minutes, for another cause, and after the same node has succeeded', () => {
-    const clock = new FakeClock()
-    const logger = new MemoryLogger()
-    const log = new FailureLog(logger, clock)
-    log.failed(cookie, '10.0.0.1')
-    log.failed(cookie, '10.0.0.1')
-    log.failed(new ConnectError('ERR_CONNECT_FLAGS', A.name, 'too old'), '10.0.0.1')
-    // Another application on the same host, with the correct cookie.
-    log.succeeded('10.0.0.1', B.name)
-    log.failed(cookie, '10.0.0.1')
-    log.succeeded('10.0.0.1', A.name)
-    log.failed(cookie, '10.0.0.1')
-    clock.advance(600_000)
-    log.failed(cookie, '10.0.0.1')
-    expect(logger.lines.map((line) => line.split(' ')[0])).toEqual(['warn', 'debug', 'warn', 'debug', 'warn', 'warn'])
+  it('warns again after ten minutes, for another cause, and for another address', async () => {
+    const { clock, fail } = failing()
+    expect([await fail('10.0.0.1'), await fail('10.0.0.1')]).toEqual(['warn', 'debug'])
+    expect([await fail('10.0.0.1', 'garbage'), await fail('10.0.0.2')]).toEqual(['warn', 'warn'])
+    clock.advance(599_999)
+    expect(await fail('10.0.0.1')).toBe('debug')
+    clock.advance(1)
+    expect(await fail('10.0.0.1')).toBe('warn')
   })
 
-  it('cannot be flooded from many addresses', () => {
-    const clock = new FakeClock()
-    const logger = new MemoryLogger()
-    const log = new FailureLog(logger, clock)
-    for (let i = 0; i < 5000; i++) log.failed(cookie, `10.0.${i >> 8}.${i & 255}`)
-    expect(logger.lines.filter((line) => line.startsWith('warn')).length).toBe(1024)
+  it('cannot be flooded from many addresses', async () => {
+    const { fail } = failing()
+    let warnings = 0
+    for (let i = 0; i < 1500; i++) if ((await fail(`10.0.${i >> 8}.${i & 255}`, 'garbage')) === 'warn') warnings++
+    expect(warnings).toBe(1024)
   })
 })
 
