@@ -19,8 +19,6 @@ const ERROR = atom('error')
 const ERPC = atom('erpc')
 const BADRPC = atom('badrpc')
 const UNDEF = atom('undef')
-/** In the location of an `undef` stack frame: the arities with which a Tsunagi node does expose the function. */
-export const EXPOSED_ARITIES = atom('exposed_arities')
 
 /** Converts a thrown value to an Erlang exception. `stack`: the part of the stack trace that callers may see. */
 export function thrownOutcome(thrown: unknown, stack: readonly Term[]): RpcOutcome {
@@ -244,22 +242,10 @@ export function raised(target: RpcTarget, kind: ExceptionClass, reason: Term, st
 
 export function undefinedFunction(target: RpcTarget, stacktrace: readonly Term[]): RpcError {
   const failure: RpcFailure = { code: 'ERR_RPC_UNDEF', class: 'error', reason: atom('undef'), stacktrace }
-  const arities = exposedArities(stacktrace[0])
-  if (arities !== undefined) {
-    const fix = 'for optional parameters, set `arity` where it is exposed, or use expose({ name: object })'
-    return new RpcError(target, failure, `is not exposed with that arity, only with ${arities.join(', ')}; ${fix}`)
-  }
-
   const { name } = target.module
   // A capitalized name is probably an Elixir module, whose atom needs the `Elixir.` prefix.
   const hint = /^[A-Z]/.test(name) && !name.startsWith('Elixir.') ? `; an Elixir module is named Elixir.${name}` : ''
   return new RpcError(target, failure, `is undefined or not exposed on that node${hint}`)
-}
-
-function exposedArities(frame: Term): readonly Term[] | undefined {
-  const location = isTuple(frame) ? frames(frame[3]) : []
-  const entry = location.find((item) => isTuple(item) && item[0] === EXPOSED_ARITIES)
-  return isTuple(entry) && isList(entry[1]) ? entry[1] : undefined
 }
 
 /** Creates the error for a call whose process was killed by an exit signal. */

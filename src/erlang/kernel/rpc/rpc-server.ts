@@ -12,7 +12,7 @@ import { isList } from '../../term/term.ts'
 import { CallLimit } from './call-limit.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
 import { lookupFunctions } from './lookup-functions.ts'
-import { EXPOSED_ARITIES, type ExceptionClass, type RpcOutcome, thrownOutcome } from './outcome.ts'
+import { type ExceptionClass, type RpcOutcome, thrownOutcome } from './outcome.ts'
 import { UndefinedCalls } from './undefined-calls.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
@@ -190,16 +190,6 @@ export class RpcRunner implements NodeService {
     return durations.served.isEnabled ? durations.served.run('rpc', describe(), handle) : handle()
   }
 
-  /**
-   * The stack frame of a function that is not exposed with this arity. For Tsunagi callers, its location lists the
-   * other arities. BEAM callers get the frame that OTP would return, because they may match on it.
-   */
-  #undefinedFrame({ caller, module, name, args }: Omit<RpcInvocation, 'from'>): Term {
-    const isTsunagi = caller === this.#core.self.name || this.#core.peers.find(atom(caller))?.ours === true
-    const arities = isTsunagi ? this.#exposed.aritiesOf(module, name) : []
-    return tuple(module, name, args, arities.length === 0 ? [] : [tuple(EXPOSED_ARITIES, arities)])
-  }
-
   #releaseSlot(peer: string): void {
     const running = (this.#running.get(peer) ?? 1) - 1
     if (running === 0) this.#running.delete(peer)
@@ -222,9 +212,8 @@ export class RpcRunner implements NodeService {
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
       if (applied === undefined) {
-        const call = { caller: application.caller, module, name, args }
-        this.#undefinedCalls.report(call, isAwaited)
-        return undef([this.#undefinedFrame(call), ...applyFrames])
+        this.#undefinedCalls.report({ caller: application.caller, module, name, args }, isAwaited)
+        return undef([tuple(module, name, args, []), ...applyFrames])
       }
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
       if ('fun' in applied) {

@@ -104,17 +104,16 @@ describe.each([
         throw new ErlangError(atom('undef'))
       },
     })
-    const otherArities = [tuple(atom('exposed_arities'), [1])]
-    for (const [fn, args, location] of [
-      ['f', [], otherArities],
-      ['f', [1, 2], otherArities],
-      ['toString', [], []],
+    for (const [fn, args] of [
+      ['f', []],
+      ['f', [1, 2]],
+      ['toString', []],
     ] as const) {
       expect(await failure(a.rpc(name, 'm', fn, args))).toMatchObject({
         code: 'ERR_RPC_UNDEF',
         class: 'error',
         reason: atom('undef'),
-        stacktrace: [tuple(atom('m'), atom(fn), args, location)],
+        stacktrace: [tuple(atom('m'), atom(fn), args, [])],
       })
     }
     expect(await failure(a.rpc(name, 'erlang', 'registered'))).toMatchObject({
