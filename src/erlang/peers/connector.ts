@@ -4,16 +4,17 @@
 // - Signals and callers wait only while there is no link. They are all served by the next link, or fail with the dial.
 // - A retry is scheduled only while no dial is pending.
 // - The record is released once it has no link, dial, waiter or interest, unless `disconnect` has barred the peer.
+import { Backoff } from '../../base/backoff.ts'
+import type { Timer } from '../../base/clock.ts'
 import { hostOf } from '../../base/node-name.ts'
 import { expediteLookup } from '../../base/resolve-host.ts'
+import { type Deferred, deferred } from '../../base/wait.ts'
 import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import { type Atom, atom } from '../term/index.ts'
 import type { AutoNamedProcess } from './auto-named-process.ts'
 import type { DialResult } from './dial.ts'
-import { LinkWaiters, type QueuedSignal } from './link-waiters.ts'
 import { type DialOwner, PeerDial, type PeerDialOptions } from './peer-dial.ts'
-import { RedialTimer } from './redial-timer.ts'
 
 /** What a leaving node may still need other nodes for: calls to actors and writes to stores, or only the writes. */
 export type RemainingWork = 'calls' | 'writes' | 'none'
@@ -38,6 +39,18 @@ export interface DialFailures {
   readonly since: number
   /** The kinds of failure reported so far. Each kind is logged as a warning only once. */
   readonly kinds: readonly string[]
+}
+
+/** A queued signal: a function that sends it once the link is up. */
+export type QueuedSignal = (link: Link) => void
+
+/** The signals and callers waiting for the link. */
+interface LinkWaiters {
+  readonly signals: QueuedSignal[]
+  /** The encoded size of the queued messages. */
+  bytes: number
+  /** Shared by all callers of `connect`. */
+  connected?: Deferred<Link>
 }
 
 const NO_INTERESTS: readonly Interest[] = []
@@ -78,7 +91,8 @@ export class Connector implements DialOwner {
   #interests = NO_INTERESTS
   #link: Link | undefined
   #upSince = 0
-  #redial: RedialTimer | undefined
+  #backoff: Backoff | undefined
+  #redial: { readonly timer: Timer; readonly dueAt: number } | undefined
   #barred = false
   #waiters: LinkWaiters | undefined
   #closed = false
@@ -145,7 +159,7 @@ export class Connector implements DialOwner {
 
   /** Milliseconds until the next dial; undefined when none is scheduled. */
   get retryIn(): number | undefined {
-    return this.#redial?.dueIn
+    return this.#redial && Math.max(0, this.#redial.dueAt - this.#options.clock.now())
   }
 
   get state(): ConnectorState {
@@ -171,7 +185,7 @@ export class Connector implements DialOwner {
   unwant(interest: string): void {
     this.#interests = this.#without(interest)
     if (this.wanted) return
-    this.#redial?.cancel()
+    this.#cancelRedial()
     if (this.#waiters === undefined) this.dial.stop()
     this.#releaseIfIdle()
   }
@@ -185,15 +199,16 @@ export class Connector implements DialOwner {
   connect(): Promise<Link> {
     this.#barred = false
     if (this.#link !== undefined) return Promise.resolve(this.#link)
-    const { connected } = this.#awaitLink()
+    const waiters = this.#awaitLink()
+    waiters.connected ??= deferred()
     this.#requestDial()
-    return connected
+    return waiters.connected.promise
   }
 
   /** Closes the link, if any, and stops automatic reconnects. */
   disconnect(): void {
     this.#barred = true
-    this.#redial?.cancel()
+    this.#cancelRedial()
     this.dial.abort()
     this.#link?.close('disconnect')
     this.#releaseIfIdle()
@@ -201,7 +216,7 @@ export class Connector implements DialOwner {
 
   /** Dials immediately instead of waiting out the backoff. Called when discovery finds the peer again. */
   retryNow(): void {
-    this.#redial?.reset()
+    this.#backoff?.reset()
     this.dialNow()
   }
 
@@ -221,7 +236,9 @@ export class Connector implements DialOwner {
     }
 
     if (!force && this.isQueueFull) return false
-    this.#awaitLink().hold(signal, bytes)
+    const waiters = this.#awaitLink()
+    waiters.signals.push(signal)
+    waiters.bytes += bytes
     this.#requestDial()
     return true
   }
@@ -229,14 +246,14 @@ export class Connector implements DialOwner {
   /** Unlike a background retry, a dial that someone waits for must not queue behind the lookups of absent hosts. */
   #awaitLink(): LinkWaiters {
     expediteLookup(hostOf(this.peer.name))
-    this.#waiters ??= new LinkWaiters()
+    this.#waiters ??= { signals: [], bytes: 0 }
     return this.#waiters
   }
 
   /** Whether no more messages can wait for the link. */
   get isQueueFull(): boolean {
     const { dialQueue, dialQueueBytes = Number.POSITIVE_INFINITY } = this.#options
-    return (this.#waiters?.held ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes
+    return (this.#waiters?.signals.length ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes
   }
 
   yieldFailed(): void {
@@ -263,13 +280,19 @@ export class Connector implements DialOwner {
     this.lastError = undefined
     this.ups++
     this.lost = undefined
-    this.#redial?.cancel()
+    this.#cancelRedial()
 
     const waiters = this.#waiters
     this.#waiters = undefined
-    waiters?.send(link, (error) => this.#options.onUnsent(this, error))
+    for (const signal of waiters?.signals ?? []) {
+      try {
+        signal(link)
+      } catch (error) {
+        this.#options.onUnsent(this, error)
+      }
+    }
     this.#options.onUp(this, link)
-    waiters?.resolve(link)
+    waiters?.connected?.resolve(link)
     return link
   }
 
@@ -280,7 +303,7 @@ export class Connector implements DialOwner {
     this.lost = { reason, at: this.#options.clock.now() }
     this.#options.onDown(this, link, reason, error)
     if (reason === 'replaced') return
-    if (this.#options.clock.now() - this.#upSince >= STABLE_LINK_MS) this.#redial?.reset()
+    if (this.#options.clock.now() - this.#upSince >= STABLE_LINK_MS) this.#backoff?.reset()
     this.#scheduleRedial()
     this.#releaseIfIdle()
   }
@@ -288,7 +311,7 @@ export class Connector implements DialOwner {
   close(): void {
     this.#closed = true
     this.#interests = NO_INTERESTS
-    this.#redial?.cancel()
+    this.#cancelRedial()
     this.dial.abort()
     this.#link?.close('disconnect')
   }
@@ -299,14 +322,14 @@ export class Connector implements DialOwner {
     this.#waiters = undefined
     if (!this.#closed) {
       this.#scheduleRedial()
-      this.#options.onFailed(this, error, waiters?.held ?? 0)
+      this.#options.onFailed(this, error, waiters?.signals.length ?? 0)
       this.#releaseIfIdle()
     }
-    waiters?.reject(error)
+    waiters?.connected?.reject(error)
   }
 
   #requestDial(): void {
-    this.#redial?.cancel()
+    this.#cancelRedial()
     const need = this.#waiters !== undefined ? 'awaited' : this.onlyLearned ? 'learned' : 'wanted'
     this.dial.request(need, () => this.#options.refusal(this))
   }
@@ -315,8 +338,18 @@ export class Connector implements DialOwner {
     const isFinal = this.lastError?.permanent === true && this.onlyLearned
     const shouldRetry = this.#interests.some(({ kind }) => kind !== 'once')
     if (isFinal || !shouldRetry || this.#barred || this.#closed || this.pending) return
-    this.#redial ??= new RedialTimer(this.#options.clock)
-    this.#redial.schedule(() => this.#requestDial())
+    if (this.#redial !== undefined) return
+
+    const { clock } = this.#options
+    this.#backoff ??= new Backoff()
+    const delayMs = this.#backoff.next()
+    const timer = clock.after(delayMs, () => this.#requestDial(), { keepAlive: true })
+    this.#redial = { timer, dueAt: clock.now() + delayMs }
+  }
+
+  #cancelRedial(): void {
+    this.#redial?.timer.cancel()
+    this.#redial = undefined
   }
 
   #without(interest: string): readonly Interest[] {

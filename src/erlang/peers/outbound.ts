@@ -2,7 +2,7 @@ import type { Link } from '../link/link.ts'
 import { sendReason } from '../process/exit-reason.ts'
 import type { Requester, Router, UnlinkId } from '../process/router.ts'
 import { type Atom, atom, Pid, type Reference, type Term } from '../term/index.ts'
-import type { QueuedSignal } from './link-waiters.ts'
+import type { QueuedSignal } from './connector.ts'
 import type { Peers } from './peers.ts'
 
 type QueuedSend = (link: Link, message: Term) => void

@@ -11,9 +11,14 @@ import { encodeTerm } from '../term/encode.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
 import { withTypes } from '../term/type-registry.ts'
 import { AllowList } from './access.ts'
-import { Connector, type ConnectorEvents, type ConnectorOptions, type ConnectorState } from './connector.ts'
+import {
+  Connector,
+  type ConnectorEvents,
+  type ConnectorOptions,
+  type ConnectorState,
+  type QueuedSignal,
+} from './connector.ts'
 import { DialGate, type DialResult } from './dial.ts'
-import type { QueuedSignal } from './link-waiters.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 import type { Dialer } from './peer-dial.ts'
 

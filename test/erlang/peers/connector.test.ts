@@ -41,6 +41,7 @@ class ConnectorHarness {
       clock: this.clock,
       gate: this.gate,
       dialQueue,
+      dialQueueBytes: 320,
       yieldTimeoutMs: 14_000,
       refusal: () => this.refusal,
       dialler: {
@@ -394,6 +395,11 @@ describe('queued signals', () => {
     bench.last.succeed()
     await settle(1)
     expect(bench.sent).toEqual(['1', '2', '3', 'must'])
+  })
+
+  it('are limited by their total size', () => {
+    const accepted = [20, 301, 1].map((bytes) => connector.hold(bench.signal('sized'), false, bytes))
+    expect(accepted).toEqual([true, true, false])
   })
 
   it('are dropped and counted when the dial fails', async () => {

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { Link } from '../../../src/erlang/link/link.ts'
-import type { QueuedSignal } from '../../../src/erlang/peers/link-waiters.ts'
+import type { QueuedSignal } from '../../../src/erlang/peers/connector.ts'
 import { Outbound } from '../../../src/erlang/peers/outbound.ts'
 import type { Peers } from '../../../src/erlang/peers/peers.ts'
 import { type Atom, atom, Pid, Reference, type Term } from '../../../src/erlang/term/index.ts'
