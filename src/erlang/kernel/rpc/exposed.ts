@@ -1,10 +1,11 @@
 import { OptionError, TsunagiError } from '../../../base/errors.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { integer, rejectUnknownOptions } from '../../../base/options.ts'
+import type { NodeCore } from '../../peers/node-core.ts'
 import { ErlangError } from '../../process/exit-reason.ts'
 import type { Process } from '../../process/process.ts'
 import { atomName } from '../../term/atom.ts'
-import { atom, isAtom, type OwnTermOptions, type Pid, type Term } from '../../term/index.ts'
+import { type Atom, atom, isAtom, type OwnTermOptions, Pid, type Term } from '../../term/index.ts'
 import { checkTermOptions, isList } from '../../term/term.ts'
 import { isPlainObject } from '../../term/type-guards.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from './schema.ts'
@@ -216,7 +217,7 @@ export function checkAtom(name: unknown, option: string): string {
 }
 
 /** The kinds of peers that a node can list. */
-export const NODE_KINDS = ['visible', 'hidden', 'connected', 'known'] as const
+const NODE_KINDS = ['visible', 'hidden', 'connected', 'known'] as const
 
 /**
  * Exposes the functions that every node has: `erlang:nodes/0,1`, which `tsunagi nodes`, `erl_call` and nodes
@@ -237,8 +238,38 @@ export function exposeBuiltins(
   exposed.expose('net_kernel', { get_net_ticktime: () => seconds })
 }
 
+/**
+ * The functions that BEAM code calls through `erpc` to look up another node's name, peers and processes. They have their
+ * own registry, so that an application can expose the same names.
+ */
+export function lookupFunctions(core: NodeCore): ExposedRegistry {
+  const { processes, self } = core
+  const isAlive = (pid: Term): boolean => {
+    if (!(pid instanceof Pid) || pid.nodeAtom !== self) throw new ErlangError(atom('badarg'))
+    return processes.isAlive(pid)
+  }
+  const whereis = (name: Term): Pid | undefined => {
+    // These values stand for atoms, but no process can be registered under them.
+    if (name === null || name === undefined || typeof name === 'boolean') return undefined
+    if (!isAtom(name)) throw new ErlangError(atom('badarg'))
+    return processes.whereis(name)
+  }
+  const whereisOrNil = (name: Term): Pid | null => whereis(name) ?? null
+  const whereisOrUndefined = (name: Term): Pid | Atom => whereis(name) ?? atom('undefined')
+  const node = (): Atom => self
+  const list = nodeListFunction([...NODE_KINDS, 'this'], (kind) => (kind === 'this' ? [self.name] : core.nodes(kind)))
+
+  const registry = new ExposedRegistry()
+  const options = { terms: {} }
+  registry.expose('erlang', { is_process_alive: isAlive, whereis: whereisOrUndefined, node }, options)
+  registry.expose('Elixir.Node', { self: node, list }, options)
+  registry.expose('Elixir.Process', { 'alive?': isAlive, whereis: whereisOrNil }, options)
+  registry.expose('Elixir.GenServer', { whereis: (to: Term) => (to instanceof Pid ? to : whereisOrNil(to)) }, options)
+  return registry
+}
+
 /** A function like `erlang:nodes/0,1`, which takes one of `kinds` or a list of them, and defaults to `visible`. */
-export function nodeListFunction<Kind extends string>(
+function nodeListFunction<Kind extends string>(
   kinds: readonly Kind[],
   nodes: (kind: Kind) => readonly string[],
 ): ExposedWithArity {
