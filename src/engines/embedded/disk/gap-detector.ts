@@ -67,15 +67,7 @@ export class GapDetector {
 
   #gapAt(offset: number, lastIndex: number, missingTo: number): Gap {
     const logNumber = this.#logNumber
-    const files = this.#suspects()
-    return { logNumber, offset, reason: `${files} is missing, which held entries ${lastIndex + 1} to ${missingTo}` }
-  }
-
-  /** Not every log has a table, so the previous log is the likelier loss. */
-  #suspects(): string {
-    const logNumber = this.#logNumber
-    if (logNumber === this.#tableNumber) return `a part of ${logNumber}.log`
-    if (logNumber <= 1) return `${logNumber}.table, or all or part of an earlier log,`
-    return `all or part of ${logNumber - 1}.log, or a table or an earlier log,`
+    const reason = `entries ${lastIndex + 1} to ${missingTo} are missing before byte ${offset} of ${logNumber}.log`
+    return { logNumber, offset, reason }
   }
 }

@@ -113,9 +113,9 @@ describe.each(['snapshot', 'compaction'] as const)('a directory whose table come
   })
 
   it.each([
-    ['1.table', 0, '1.table, or all or part of an earlier log, is missing, which held entries 1 to 10'],
+    ['1.table', 0, 'entries 1 to 10 are missing'],
     ['1.log', 10, '1.log is missing or empty'],
-  ])('names %s if it is missing, even if nothing was written after the table', async (name, lastIndex, message) => {
+  ])('notices that %s is missing, even if nothing was written after the table', async (name, lastIndex, message) => {
     await run([], tableWriters[kind])
     rmSync(join(directory, name))
 
@@ -154,12 +154,12 @@ describe('a gap in the log', () => {
     expect(open()).toMatchObject({ lastIndex: 2, damage: undefined })
   })
 
-  it('names the previous log if that is missing', async () => {
+  it('names the entries of a missing log, and where they belong', async () => {
     await run([1, 2])
     await run([3])
     rmSync(join(directory, '1.log'))
 
-    expect(open().damage?.message).toContain('all or part of 1.log')
+    expect(open().damage?.message).toMatch(/entries 1 to 2 are missing before byte \d+ of 2\.log/)
   })
 
   it('is damage even if only one entry is missing', async () => {
@@ -201,7 +201,7 @@ describe('a gap in the log', () => {
     await expect(node.store({ directory }).ready({ timeout: 500 })).rejects.toThrow()
 
     expect(cluster.lines('error', 'is incomplete')).toEqual([
-      expect.stringMatching(/earlier log, is missing, which held entries 1 to \d+.*2\.log\.damaged/),
+      expect.stringMatching(/entries 1 to \d+ are missing.*2\.log\.damaged/),
     ])
   })
 })
