@@ -32,7 +32,7 @@ import { createReplica } from './create-replica.ts'
 import { Departure } from './departure.ts'
 import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
-import { logFullTransfer, logLoaderChange, logYield } from './event-log.ts'
+import { logLoaderChange, logYield } from './event-log.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingRequests } from './pending-requests.ts'
@@ -591,8 +591,6 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         return this.#context.observer.loader?.(action.name)
       case 'wake':
         return this.#ticker.wakeAfter(action.delay)
-      case 'full-transfer':
-        return logFullTransfer(this.#context, action, this.#replica.table.bytes)
       case 'founded':
         return this.#storage?.founded()
       case 'yielded':

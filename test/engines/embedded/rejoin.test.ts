@@ -48,18 +48,4 @@ it('a node that has missed more than the log keeps receives only the differences
   const reopened = open(again)
   await reopened.ready(WAIT)
   expect(['k0', 'k1', 'k2', 'k3'].map((key) => reopened.peek(key))).toEqual([4999, undefined, 'later', VALUE])
-  expect(cluster.lines('info', 'sends all')).toEqual([])
-})
-
-it('the loader logs why it transfers all of a large store', async () => {
-  const large = { name: 'large' }
-  await using cluster = await Cluster.create()
-  const first = (await cluster.join('a')).store(large)
-  await fill(first, 1000)
-
-  await (await cluster.join('b')).store(large).ready(WAIT)
-
-  expect(cluster.lines('info', 'sends all')).toEqual([
-    'store large sends all of its 10 MiB to b@127.0.0.1, because that node has no data',
-  ])
 })

@@ -1,5 +1,4 @@
 import { expect } from 'vitest'
-import type { FullTransfer } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
 import { withoutSizeRecords } from '../../../../src/engines/embedded/replication/log/size-records.ts'
@@ -21,10 +20,13 @@ export class Scene implements SimulationObserver {
   readonly granted: { readonly node: string; readonly verdict: LeaseVerdict }[] = []
   readonly lost: string[] = []
   readonly sentMessages: ReplicaMessage[] = []
-  readonly fullTransfers: FullTransfer[] = []
+  /** The nodes that were sent a whole table, and why the comparison was abandoned if there was one. */
+  readonly fullTransfers: { readonly peer: string; readonly reason: string | undefined }[] = []
   /** The nodes that have given up their history, and those that have stopped instead. */
   readonly yields: string[] = []
   readonly splits: string[] = []
+  /** By comparison id, which is also the id of the snapshot that follows. */
+  readonly #abandoned = new Map<number, string>()
 
   constructor({
     members,
@@ -93,8 +95,13 @@ export class Scene implements SimulationObserver {
     this.lost.push(process.name)
   }
   delivered(): void {}
-  sent(_process: SimulatedProcess, _to: string, message: ReplicaMessage): void {
+  sent(_process: SimulatedProcess, to: string, message: ReplicaMessage): void {
     this.sentMessages.push(message)
+    if ('step' in message && message.step.kind === 'abandon') this.#abandoned.set(message.id, message.step.reason)
+    if (message.kind === 'snapshot' && message.index === 0) {
+      this.fullTransfers.push({ peer: to, reason: this.#abandoned.get(message.id) })
+      this.#abandoned.delete(message.id)
+    }
   }
   down(): void {}
   yielded(process: SimulatedProcess): void {
@@ -102,8 +109,5 @@ export class Scene implements SimulationObserver {
   }
   split(process: SimulatedProcess): void {
     this.splits.push(process.name)
-  }
-  fullTransfer(_process: SimulatedProcess, transfer: FullTransfer): void {
-    this.fullTransfers.push(transfer)
   }
 }

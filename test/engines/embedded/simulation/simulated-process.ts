@@ -2,7 +2,7 @@ import { ChangeQueue } from '../../../../src/engines/embedded/change-queue.ts'
 import type { Save } from '../../../../src/engines/embedded/disk/disk.ts'
 import type { StoreLifecycle } from '../../../../src/engines/embedded/lifecycle.ts'
 import { ReadIndex } from '../../../../src/engines/embedded/read-index.ts'
-import type { FullTransfer, LeaderChange, Saved } from '../../../../src/engines/embedded/replication/log/actions.ts'
+import type { LeaderChange, Saved } from '../../../../src/engines/embedded/replication/log/actions.ts'
 import type { CacheLimits } from '../../../../src/engines/embedded/replication/log/eviction.ts'
 import type { LogEntry, Outcome } from '../../../../src/engines/embedded/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/embedded/replication/log/messages.ts'
@@ -69,7 +69,6 @@ export interface SimulationObserver {
   delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void
   sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void
   down(process: SimulatedProcess, peer: string): void
-  fullTransfer?(process: SimulatedProcess, transfer: FullTransfer): void
   /** A node gives up its history. Without this method, that fails the simulation, as does a split. */
   yielded?(process: SimulatedProcess): void
   split?(process: SimulatedProcess): void

@@ -375,8 +375,6 @@ export class StoreSimulation {
         return this.at(action.delay / process.rate, () => {
           if (process.alive) this.handle(process, (now) => process.replica.tick(now))
         })
-      case 'full-transfer':
-        return this.#observer.fullTransfer?.(process, action)
       case 'yielded':
       case 'split':
         if (this.#observer[action.kind] === undefined) throw new Error(`${process.client} has another history`)

@@ -3,7 +3,7 @@ import type { ValueReader } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../../store/engine/version.ts'
 import type { CacheLimits } from './eviction.ts'
 import type { LogBounds, LogEntry, Outcome } from './log.ts'
-import type { FullTransferReason, LeaseVerdict, NodeProfile, RefusalCode, ReplicaMessage } from './messages.ts'
+import type { LeaseVerdict, NodeProfile, RefusalCode, ReplicaMessage } from './messages.ts'
 import type { Snapshot, TableState } from './snapshot.ts'
 import type { TableEvent } from './table.ts'
 
@@ -71,7 +71,6 @@ export type ReplicaAction =
   | LeaderChange
   /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
-  | ({ readonly kind: 'full-transfer' } & FullTransfer)
   /** This copy has met another history, and has given up its own without losing a persistent write. */
   | { readonly kind: 'yielded'; readonly leader: string }
   /** See `Lineage.split`. */
@@ -80,12 +79,6 @@ export type ReplicaAction =
   | { readonly kind: 'founded' }
   /** The peer cannot join the store, because its options differ or its messages are invalid. */
   | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
-
-/** A transfer of a whole table from this leader to a peer, although the table is large enough to be compared. */
-export interface FullTransfer {
-  readonly peer: string
-  readonly reason: FullTransferReason
-}
 
 /** The reason a request was rejected. */
 export interface Refusal {

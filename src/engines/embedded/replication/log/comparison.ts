@@ -1,6 +1,6 @@
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
-import type { ReplicaAction, ReplicaOptions } from './actions.ts'
+import type { ReplicaOptions } from './actions.ts'
 import { Fingerprints, Sketch, seedOf, type Turns } from './fingerprints.ts'
 import type { CompareStep, FullTransferReason, ReplicaMessage } from './messages.ts'
 import type { Table } from './table.ts'
@@ -29,7 +29,6 @@ export interface ComparisonContext {
   readonly now: number
   readonly leaderTerm: RaftTerm
   send(to: string, message: ReplicaMessage): void
-  emit(action: ReplicaAction): void
 }
 
 /**
@@ -116,28 +115,25 @@ abstract class Comparison {
 
 /** The leader's side of a {@link Comparison}, which sizes the sketches and verifies the result. */
 export class LeaderComparison extends Comparison {
-  readonly #peer: string
   #aliveSentAt: number
 
   /**
-   * Compares the table as it is now. Returns undefined if it is small enough to be transferred in full.
+   * Compares the table as it is now. Returns undefined if it is small enough to transfer in full, or the peer is empty.
    *
    * @param id the ID of a snapshot that was taken at the same moment
    * @param isEmpty the peer has not applied any entry
    */
   static start(context: ComparisonContext, id: number, peer: string, isEmpty: boolean): LeaderComparison | undefined {
     const { options, table } = context
-    if (table.bytes < options.minComparedBytes) return undefined
+    if (isEmpty || table.bytes < options.minComparedBytes) return undefined
 
     const comparison = new LeaderComparison(context, id, peer)
-    if (isEmpty) comparison.finish('empty')
-    else comparison.begin((own) => comparison.#run(own))
+    comparison.begin((own) => comparison.#run(own))
     return comparison
   }
 
   private constructor(context: ComparisonContext, id: number, peer: string) {
     super(context, id, (step) => context.send(peer, { kind: 'compare', term: context.leaderTerm, id, step }))
-    this.#peer = peer
     this.#aliveSentAt = context.now
   }
 
@@ -151,9 +147,7 @@ export class LeaderComparison extends Comparison {
   }
 
   protected override finish(result: Differences | FullTransferReason): void {
-    if (this.result !== undefined) return
-    super.finish(result)
-    if (typeof result === 'string') this.context.emit({ kind: 'full-transfer', peer: this.#peer, reason: result })
+    if (this.result === undefined) super.finish(result)
   }
 
   *#run(own: Fingerprints): Turns<Differences | FullTransferReason> {

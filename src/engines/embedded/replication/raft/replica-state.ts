@@ -1,5 +1,5 @@
 import type { RaftTerm } from '../../../../store/engine/version.ts'
-import type { LeaderLossReason, Refusal } from '../log/actions.ts'
+import type { LeaderLossReason, Refusal, ReplicaAction } from '../log/actions.ts'
 import type { ComparisonContext } from '../log/comparison.ts'
 import type { Configuration } from '../log/configuration.ts'
 import type { Quota } from '../log/growth.ts'
@@ -36,6 +36,7 @@ export interface ReplicaState extends ComparisonContext {
   now: number
   leaderTerm: RaftTerm
   allIndex: number
+  emit(action: ReplicaAction): void
   commitTo(index: number): void
   tooLarge(operation: Operation | Increment): string | undefined
   wakeAfter(delay: number): void

@@ -1,5 +1,4 @@
 import { expect, it } from 'vitest'
-import type { ReplicaAction } from '../../../../../src/engines/embedded/replication/log/actions.ts'
 import {
   type ComparisonContext,
   type Differences,
@@ -22,13 +21,12 @@ function createNode() {
   }
   for (let key = 1; key <= 5; key++) apply(put(`k${key}`))
 
-  const [steps, actions]: [CompareStep[], ReplicaAction[]] = [[], []]
+  const steps: CompareStep[] = []
   const context = {
     ...{ options: { ...OPTIONS, minComparedBytes: 0 }, table, now: 0, leaderTerm: term('1a') },
     send: (_to, message) => void ('step' in message && steps.push(message.step)),
-    emit: (action) => void actions.push(action),
   } satisfies ComparisonContext
-  return { context, apply, steps, actions }
+  return { context, apply, steps }
 }
 
 const keysOf = (result: LeaderComparison['result']) => [...(result as Differences).keys()].sort()
@@ -58,10 +56,9 @@ it("a follower's result is void once its table has changed", () => {
 })
 
 it('equal versions prove nothing if the follower has diverged, so both sides fall back to a full transfer', () => {
-  const { a, leader, follower, run } = start(createNode(), createNode(), true)
+  const { leader, follower, run } = start(createNode(), createNode(), true)
   run()
   expect([leader.result, follower.isVoid]).toEqual(['unrelated', true])
-  expect(a.actions).toMatchObject([{ kind: 'full-transfer', reason: 'unrelated' }])
 })
 
 it('a step that is out of order ends the comparison, rather than leaving both sides waiting', () => {
@@ -83,13 +80,13 @@ it('a slow comparison exchanges one keepalive per heartbeat, which does not dist
 })
 
 it('a small table is not compared, and neither is one with an empty peer', () => {
-  const { context, steps, actions } = createNode()
+  const { context, steps } = createNode()
   context.options.minComparedBytes = context.table.bytes + 1
   expect(LeaderComparison.start(context, 1, 'b', false)).toBeUndefined()
 
   context.options.minComparedBytes--
-  expect(LeaderComparison.start(context, 1, 'b', true)?.result).toBe('empty')
-  expect([steps, actions]).toMatchObject([[], [{ kind: 'full-transfer', peer: 'b', reason: 'empty' }]])
+  expect(LeaderComparison.start(context, 1, 'b', true)).toBeUndefined()
+  expect(steps).toEqual([])
 })
 
 it('a follower whose table has become empty asks for a full transfer', () => {
@@ -115,7 +112,7 @@ it('each side learns what the other lacks, over several turns, and the result is
     ['k1', 'new'],
     ['k1', 'k2'],
   ])
-  expect([a.steps, a.actions]).toEqual([[], []])
+  expect(a.steps).toEqual([])
 })
 
 it('a side is busy while it has entries to scan, but not while it waits for the other side', () => {

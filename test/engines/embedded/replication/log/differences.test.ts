@@ -58,7 +58,7 @@ function tamperWithSteps(change: (step: CompareStep) => CompareStep | undefined)
   return { mutation: { tamper } }
 }
 
-const reasons = (scene: Scene): string[] => scene.fullTransfers.map(({ reason }) => reason)
+const reasons = (scene: Scene) => scene.fullTransfers.map(({ reason }) => reason)
 
 describe.each<[string, Setup]>([
   ['a node without members', { others: names, loader: names }],
@@ -81,7 +81,7 @@ describe.each<[string, Setup]>([
 
     rejoin(scene, () => scene.simulation.start('c'))
 
-    expect(scene.fullTransfers).toMatchObject([{ peer: 'c', reason: 'empty' }])
+    expect(scene.fullTransfers).toEqual([{ peer: 'c', reason: undefined }])
   })
 
   it.each<[string, string, (step: CompareStep) => CompareStep]>([
