@@ -3,7 +3,7 @@ import { TsunagiError } from '../../../base/errors.ts'
 import type { Limits } from '../../../base/limits.ts'
 import { setLatest } from '../../../base/maps.ts'
 import { queueMicrotask } from '../../../base/timers.ts'
-import { encodeTerm, withErrorPath } from '../../../erlang/term/encode.ts'
+import { withErrorPath } from '../../../erlang/term/encode.ts'
 import { DEFAULT_MESSAGE_LIMITS } from '../../../erlang/term/encode-limits.ts'
 import { Encoder } from '../../../erlang/term/encoder.ts'
 import type { Term } from '../../../erlang/term/index.ts'
@@ -53,9 +53,8 @@ export class NatsPublisher {
    * to one node can have many different topics.
    */
   readonly #namedRoutes = new Map<string, Route>()
-  readonly #scratch = new Writer(4096)
-  readonly #encoder = new Encoder(this.#scratch)
-  #encoding = false
+  /** Undefined while it is in use, because a getter in the message may publish something itself. */
+  #idleEncoder: Encoder | undefined
   readonly #packet = new Writer(4096)
   readonly #plainHeader: Buffer
   /**
@@ -71,8 +70,6 @@ export class NatsPublisher {
 
   constructor(options: PublisherOptions) {
     this.#options = options
-    this.#encoder.markBytes = true
-    this.#encoder.types = options.types
     this.#plainHeader = header(MESSAGES_KIND, options.sender, options.node, undefined)
   }
 
@@ -129,9 +126,7 @@ export class NatsPublisher {
 
   #add(route: Route, topic: string, message: Term, stringKeys: boolean, maxSplitBytes = 0): void {
     // Encode first: a getter in the message may publish something itself and change the current packet.
-    const term = this.#encoding
-      ? encodeReentrant(message, stringKeys, this.#options.types)
-      : this.#encode(message, stringKeys)
+    const term = this.#encode(message, stringKeys)
     const size = 4 + term.length
     const max = this.#options.outbox.maxBytes
     const same = this.#route === route && (!route.named || this.#topic === topic)
@@ -156,30 +151,28 @@ export class NatsPublisher {
     this.#total++
   }
 
-  /** Encodes into the scratch buffer. The result is valid only until the next call. */
+  /** Unlike `encodeTerm`, this makes no copy, so the result is valid only until the next call. */
   #encode(message: Term, stringKeys: boolean): Buffer {
-    const out = this.#scratch
+    const encoder = this.#idleEncoder ?? new Encoder(new Writer(4096))
+    this.#idleEncoder = undefined
+    encoder.markBytes = true
+    encoder.types = this.#options.types
+    encoder.stringKeys = stringKeys
+
+    const { out } = encoder
     if (out.bytes.length > MAX_REUSED_BUFFER_BYTES) out.bytes = Buffer.allocUnsafe(4096)
-    this.#encoding = true
     try {
-      out.limits = this.#encoder.types?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
+      out.limits = encoder.types?.messageLimits ?? DEFAULT_MESSAGE_LIMITS
       out.position = 0
       out.u8(TERM_VERSION)
-      this.#encoder.stringKeys = stringKeys
-      this.#encoder.write(message)
+      encoder.write(message)
       return out.bytes.subarray(0, out.position)
     } catch (error) {
-      throw withErrorPath(message, error, this.#encoder)
+      throw withErrorPath(message, error, encoder)
     } finally {
-      this.#encoding = false
+      this.#idleEncoder = encoder
     }
   }
-}
-
-/** Encodes into a separate buffer, for when a getter publishes a message while the scratch buffer is in use. */
-function encodeReentrant(message: Term, stringKeys: boolean, types: TypeRegistry | undefined): Buffer {
-  const { bytes } = encodeTerm(message, { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: true }, types)
-  return Buffer.concat([Uint8Array.of(TERM_VERSION), bytes])
 }
 
 function tooLargeError(bytes: number, maxPayload: number, maxSplitBytes: number): TsunagiError {
