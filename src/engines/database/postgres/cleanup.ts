@@ -14,7 +14,7 @@ const REMOVAL_DELAY_MS = 250
 /** Once a value is this overdue, a cleanup waits for the store's lock, so that steady writers cannot starve it. */
 const OVERDUE_MS = 1000
 
-/** A condition on the session `s`: it has expired, but another program had locked some of its rows (`locked-rows.ts`). */
+/** A condition on the session `s`: it has expired, but another program had locked some of its rows (see `awaitRowsBlock`). */
 const HAS_LEFTOVERS = '(not s.is_live and exists (select from tsunagi_entries where store = p_store and owner = s.id))'
 
 /** A session that ends itself leaves no record, so nothing would remove its rows later. It retries, or expires. */

@@ -5,7 +5,7 @@
 // any higher version is issued, and a reader waits for the locks of all versions in a page before it reads the page.
 // While a store has a session without `PARALLEL_SUFFIX`, which does not wait, commits take the log's lock exclusively.
 
-import { PAGE_END, pageRows } from './change-log.ts'
+import { PAGE_BYTES, PAGE_ROWS } from '../driver.ts'
 import { COMMIT_VARIABLES, FUNCTION_SETTINGS, LOCK_KEYS, NEXT_VERSION, RUN_STEPS } from './functions.ts'
 
 /** Ends the channel of a session that waits for versions. By itself, it marks such a session that cannot be notified. */
@@ -29,6 +29,33 @@ export const IS_RECEIPT = `r.store = $1 and r.joined = $3 and r.bucket >= $5::bi
 export const hasReceipt = (prefix: string): string =>
   `(s.last_commit >= $5 or exists (select from ${prefix}tsunagi_receipts r where ${IS_RECEIPT}))`
 
+// The queries for the change log take the same parameters as `Statements.changes`.
+
+/** Whether the log still reaches the node's cursor. Rows are trimmed only up to the `log_cursor` of its session `s`. */
+export const hasCursor = (prefix: string): string =>
+  `(s.log_cursor >= $6 or exists (select from ${prefix}tsunagi_changes where store = $1 and version = $6))`
+
+/** Selects the version at which the next page ends, and whether more rows follow. */
+const PAGE_END = `
+  select coalesce(max(version) filter (where bytes_before < ${PAGE_BYTES}), $6) as last,
+    count(*) = ${PAGE_ROWS} or max(bytes_before) >= ${PAGE_BYTES} as has_more
+  from (
+    select version, sum(bytes) over (order by version rows unbounded preceding) - bytes as bytes_before
+    from (
+      select version, coalesce(length(value), 0) as bytes
+      from tsunagi_changes where store = $1 and version > $6 order by 1 limit ${PAGE_ROWS}
+    ) sizes
+  ) versions`
+
+/** Selects the rows of a page, or one without a key if it is empty. Selects nothing unless the session `s` is intact. */
+const pageRows = (end: string, hasLastCommit: string): string => `
+  select coalesce(long_key, c.id), version, value, stale_at, expires_at, owner, last, has_more
+  from tsunagi_sessions s cross join (${end}) page
+    left join tsunagi_changes c on c.store = $1 and version > $6 and version <= last
+      and exists (select from unnest($7::bytea[]) prefix where substr(c.id, 1, length(prefix)) = prefix)
+  where s.store = $1 and s.id = $2 and joined = $3 and heartbeat >= $4 and ${hasLastCommit} and ${hasCursor('')}
+  order by version, ordinal`
+
 const versionLock = (version: string): string => `store_lock, (-2 - ${version} % ${2 ** 30})::integer`
 
 /** Rolling back a block releases its locks. Unlike session locks, they cannot leak if the statement is canceled. */
@@ -40,7 +67,7 @@ const SESSION_PARAMETERS =
 export const COMMIT_PARAMETERS = `${SESSION_PARAMETERS},
   p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid`
 
-/** Applies a commit. `p_row_timeout` limits waits for rows (`locked-rows.ts`), and `pollers` lists the followers without a channel. */
+/** Applies a commit. `p_row_timeout` limits waits for rows (see `awaitRowsBlock`), and `pollers` lists the followers without a channel. */
 const APPLY_FUNCTION = `create function tsunagi_apply_v5(
   ${COMMIT_PARAMETERS}, p_row_timeout text,
   out reply text, out channels text[], out sessions bigint[], out pollers text

@@ -1,9 +1,7 @@
 import { PAGE_BYTES } from '../driver.ts'
-import { hasCursor } from './change-log.ts'
 import { NOW } from './functions.ts'
 import type { Installation } from './installation.ts'
-import { awaitRowsBlock } from './locked-rows.ts'
-import { BUCKET_COMMITS, hasReceipt, IS_RECEIPT } from './parallel-commits.ts'
+import { BUCKET_COMMITS, hasCursor, hasReceipt, IS_RECEIPT, waitFor } from './parallel-commits.ts'
 import { identifier, literal } from './schema.ts'
 
 /** Plain SQL cannot raise an error, so a statement divides by zero if a restore has replaced the tables. */
@@ -178,4 +176,21 @@ export function createStatements(installation: Installation, lockTimeout: string
     rangesBackward: ranges('id desc'),
     scanSizes: scan('length(value)', Number.MAX_SAFE_INTEGER),
   }
+}
+
+/**
+ * Returns a PL/pgSQL block that waits for each row in turn, and holds none of them while it waits for the next.
+ *
+ * An entry that another program has locked must delay nobody but its writers. A request that waited for the row would
+ * hold the store's locks meanwhile, and all nodes would queue behind it. So cleanups skip the row, and a commit gives up
+ * at once and then waits here, without any lock.
+ */
+function awaitRowsBlock(entries: string, limitWaits: string, store: string, ids: readonly Buffer[]): string {
+  const storeName = `convert_from(decode('${Buffer.from(store).toString('hex')}', 'hex'), 'UTF8')`
+  return `declare hex_id text; begin
+    perform ${limitWaits};
+    foreach hex_id in array '{${ids.map((id) => `"${id.toString('hex')}"`)}}'::text[] loop
+      ${waitFor(`from ${entries} where store = ${storeName} and id = decode(hex_id, 'hex') for update`)}
+    end loop;
+  end`
 }
