@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
+import { WriteLoops } from '../../../src/engines/database/commits.ts'
 import { Op, type WriteStep } from '../../../src/engines/database/driver.ts'
-import { WriteLoops } from '../../../src/engines/database/write-loops.ts'
 
 /** Returns a function that commits one step after a pause, and says whether it was part of a loop. A commit takes 10 ms. */
 function committer() {
