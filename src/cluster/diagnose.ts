@@ -66,20 +66,17 @@ export async function diagnose(
 
 /** @param address the peer's name as the caller wrote it, which ends with `fixedPort` if that is set */
 async function examine(exam: Examination, address: string, fixedPort: number | undefined): Promise<void> {
-  const { checks, node, peer } = exam
+  const { checks, node } = exam
   if (!checkNames(exam) || !(await checkHost(exam))) return
 
   const port = fixedPort ?? (await findPort(exam))
-  if (port === undefined) return
-
-  const endpoint = { host: peer.host, port }
-  if (!(await checkPort(exam, endpoint))) return
+  if (port === undefined || !(await checkPort(exam, port))) return
 
   const dialErrors = new Map<string, Error>()
   const onConnectFailed = (other: string, error: Error): void => void dialErrors.set(other, error)
   node.on('connect-failed', onConnectFailed)
   try {
-    if (!(await checkConnect(exam, address, endpoint))) return
+    if (!(await checkConnect(exam, address))) return
 
     await checkTicks(exam)
     if (!checks.failed) await checkExposure(exam)

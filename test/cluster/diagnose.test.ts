@@ -212,20 +212,17 @@ describe('diagnose', () => {
     server.close()
   })
 
-  it('detects a web server, which waits for a request, with and without TLS', async () => {
+  it('suspects another program on the port of a web server, which waits for a request, with and without TLS', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a', { setupTimeout: 500 })
     using authority = new Authority()
     const { cert, key } = authority.issue()
-    for (const [server, protocol] of [
-      [createHttpServer(), 'HTTP'],
-      [createHttpsServer({ cert, key }), 'HTTPS'],
-    ] as const) {
+    for (const server of [createHttpServer(), createHttpsServer({ cert, key })]) {
       server.on('request', (_, response) => void response.end()).listen(0, '127.0.0.1')
       await once(server, 'listening')
       const { port } = server.address() as AddressInfo
       const check = failed(await diagnose(a, `web@127.0.0.1:${port}`, ample))
-      expect(check).toMatchObject({ step: 'protocol', message: `port ${port} belongs to a web server (${protocol})` })
+      expect(check).toMatchObject({ step: 'protocol', advice: expect.stringContaining('other program') })
       server.close()
     }
   })

@@ -210,7 +210,7 @@ describeOtp('diagnose', (release) => {
     const node = await scene.node({ mesh: false })
     const check = failed(await diagnose(node, erl.name, ample))
     expect(check.step).toBe('protocol')
-    expect(check.message).toMatch(/port \d+ uses TLS/)
+    expect(check.message).toContain('uses TLS, but this node does not')
   })
 
   it('reports a server that is not an Erlang node', async () => {

@@ -26,7 +26,7 @@ describeOtp('diagnose over TLS', (release) => {
   it('reports each possible problem, and how to fix it', async () => {
     await using scene = await Scene.open(release)
     const cases: [theirs: string[], ours: TlsOptions | undefined, code: string, message: RegExp, advice: RegExp][] = [
-      [[], authority.options(), 'ERR_CONNECT_', /does not use TLS, but this node does/, /inet_tls/],
+      [[], authority.options(), 'ERR_CONNECT_', /does not use TLS/, /inet_tls/],
       [authority.args(), undefined, 'ERR_CONNECT_', /uses TLS, but this node does not/, /inet_tls/],
       [
         authority.args(),

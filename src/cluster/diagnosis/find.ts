@@ -1,9 +1,10 @@
-import { connect as connectTcp, isIP, type Socket } from 'node:net'
+import { once } from 'node:events'
+import { connect as connectTcp, isIP } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLongHost, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
-import { withTimeout } from '../../base/wait.ts'
+import { type WaitOptions, withTimeout } from '../../base/wait.ts'
 import { epmdDirectory } from '../../erlang/peers/epmd-directory.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
@@ -102,14 +103,8 @@ export interface Examination {
   readonly signal: AbortSignal
 }
 
-function stepLimits({ checks, node, signal }: Examination, maxMs = STEP_TIMEOUT_MS): StepLimits {
-  return { clock: internalsOf(node).clock, signal, timeout: checks.stepTimeout(maxMs) }
-}
-
-/** A host and port to connect to. */
-export interface ProbeTarget {
-  readonly host: string
-  readonly port: number
+function stepLimits({ checks, node, signal }: Examination): WaitOptions & { readonly clock: Clock } {
+  return { clock: internalsOf(node).clock, signal, timeout: checks.stepTimeout(STEP_TIMEOUT_MS) }
 }
 
 /** Checks that the two names are compatible. OTP never connects a long name to a short name, or a node to itself. */
@@ -189,14 +184,19 @@ export async function findPort({ checks, node, peer, signal }: Examination): Pro
 }
 
 /** Checks that something is listening on the port. */
-export async function checkPort(exam: Examination, { host, port }: ProbeTarget): Promise<boolean> {
-  const socket = connectTcp({ host, port, autoSelectFamily: true })
-  const reached = await probe<string | NodeJS.ErrnoException>(socket, stepLimits(exam), timedOut, (resolve) => {
-    socket.once('connect', () => resolve(socket.remoteAddress ?? host))
-    socket.once('error', resolve)
-  })
-  if (typeof reached === 'string') return exam.checks.ok('port', `${reached} accepts connections on port ${port}`)
-  return exam.checks.fail('port', portProblem(`${host}, port ${port}`, reached.code))
+export async function checkPort(exam: Examination, port: number): Promise<boolean> {
+  const { checks, peer, signal } = exam
+  const socket = connectTcp({ host: peer.host, port, autoSelectFamily: true })
+  try {
+    await withTimeout(stepLimits(exam), timedOut, once(socket, 'connect'))
+    return checks.ok('port', `${socket.remoteAddress ?? peer.host} accepts connections on port ${port}`)
+  } catch (error) {
+    signal.throwIfAborted()
+    return checks.fail('port', portProblem(`${peer.host}, port ${port}`, (error as NodeJS.ErrnoException).code))
+  } finally {
+    // A destroyed socket can still emit an error.
+    socket.on('error', () => {}).destroy()
+  }
 }
 
 type Problem = Pick<Check, 'message' | 'advice' | 'code'>
@@ -227,75 +227,3 @@ function nameKind(host: string): 'long' | 'short' {
 
 /** Timeout for a DNS lookup, an EPMD request, or one TCP connection attempt. */
 const STEP_TIMEOUT_MS = 5_000
-/** Timeout for identifying which other protocol a port speaks. */
-const PROBE_TIMEOUT_MS = 3_000
-
-interface StepLimits {
-  readonly clock: Clock
-  readonly signal: AbortSignal
-  /** In milliseconds. */
-  readonly timeout: number
-}
-
-/** Protocols, other than plain Erlang distribution, that a probe can detect. */
-export type OtherProtocol = 'HTTP' | 'HTTPS' | 'TLS'
-
-/**
- * Detects a web server or a TLS port. Returns undefined if the port is neither or does not respond. Rejects with the
- * signal's reason.
- */
-export async function detectProtocol(
-  exam: Examination,
-  { host, port }: ProbeTarget,
-): Promise<OtherProtocol | undefined> {
-  const options = stepLimits(exam, PROBE_TIMEOUT_MS)
-  // `node:tls` is slow to load, so it is imported lazily. The probe does not need to verify the certificate.
-  const { connect: connectTls } = await import('node:tls')
-  const [isHttp, tls] = await Promise.all([
-    answersHttp(connectTcp({ host, port, autoSelectFamily: true }), 'connect', options),
-    answersHttp(connectTls({ host, port, rejectUnauthorized: false }), 'secureConnect', options),
-  ])
-  if (isHttp === true) return 'HTTP'
-  return tls === undefined ? undefined : tls ? 'HTTPS' : 'TLS'
-}
-
-/**
- * Whether the peer responds to an HTTP request, or undefined if no connection was established. A TLS alert during the
- * handshake returns false, because it proves that the peer speaks TLS.
- */
-function answersHttp(
-  socket: Socket,
-  ready: 'connect' | 'secureConnect',
-  limits: StepLimits,
-): Promise<boolean | undefined> {
-  let answers: boolean | undefined
-  const late = () => answers
-  return probe(socket, limits, late, (resolve) => {
-    socket.once(ready, () => {
-      answers = false
-      socket.write('HEAD / HTTP/1.0\r\n\r\n')
-    })
-    socket.once('data', (data) => resolve(data.toString('latin1').startsWith('HTTP/')))
-    socket.once('error', ({ code = '' }: NodeJS.ErrnoException) => resolve(/ALERT/i.test(code) ? false : answers))
-    socket.once('close', () => resolve(answers))
-  })
-}
-
-/** Returns the value that `watch` resolves with, or the result of `late()` on timeout. Destroys the socket. */
-async function probe<T>(
-  socket: Socket,
-  limits: StepLimits,
-  late: () => T,
-  watch: (resolve: (value: T) => void) => void,
-): Promise<T> {
-  const expired = new Error('the probe took too long')
-  try {
-    return await withTimeout(limits, () => expired, new Promise<T>(watch))
-  } catch (error) {
-    if (error !== expired) throw error
-    return late()
-  } finally {
-    // A destroyed socket can still emit an error.
-    socket.on('error', () => {}).destroy()
-  }
-}

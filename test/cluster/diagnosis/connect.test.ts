@@ -1,6 +1,4 @@
-import { once } from 'node:events'
-import { type AddressInfo, createServer } from 'node:net'
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { checkNodeName } from '../../../src/base/node-name.ts'
 import { adviceByCode, checkConnect } from '../../../src/cluster/diagnosis/connect.ts'
@@ -21,11 +19,6 @@ const STEP_BY_CODE: Readonly<Record<string, Step>> = {
 
 it('reports each handshake error at its step with advice, and the earlier steps as passed', async () => {
   const [node] = (await clusterOf(1)).nodes
-  // Some errors make the diagnosis probe the port for another protocol.
-  const server = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1')
-  onTestFinished(() => void server.close())
-  await once(server, 'listening')
-  const endpoint = { host: '127.0.0.1', port: (server.address() as AddressInfo).port }
   using ping = vi.spyOn(node, 'ping')
 
   const codes = new Set([...Object.keys(STEP_BY_CODE), ...Object.keys(adviceByCode), 'ERR_CONNECT_ALREADY_CONNECTED'])
@@ -36,7 +29,7 @@ it('reports each handshake error at its step with advice, and the earlier steps 
     })
     const checks = new Checks(systemClock, 60_000)
     const exam = { node, peer: checkNodeName(PEER, 'peer'), checks, signal: new AbortController().signal }
-    expect(await checkConnect(exam, PEER, endpoint)).toBe(false)
+    expect(await checkConnect(exam, PEER)).toBe(false)
 
     const step = STEP_BY_CODE[code] ?? 'protocol'
     expect(checks.list).toMatchObject([
