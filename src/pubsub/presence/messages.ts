@@ -35,24 +35,17 @@ const UP = atom('up')
 const STRUCT = atom('__struct__')
 const STATE = atom('Elixir.Phoenix.Tracker.State')
 
-/** The sender of a message, and the `MapSet` layout that it used, if the message has any sets. */
-interface FromReplica {
-  readonly replica: ReplicaKey
-  readonly shape?: MapSetShape | undefined
-}
-
 /** A message between trackers. */
-export type TrackerMessage = FromReplica &
-  (
-    | { readonly kind: 'heartbeat'; readonly delta: Delta | undefined; readonly context: Context }
-    | { readonly kind: 'transfer-request'; readonly ref: Term; readonly context: Context }
-    | { readonly kind: 'transfer'; readonly delta: Delta }
-    | { readonly kind: 'transfer-all'; readonly state: Mergeable }
-    | { readonly kind: 'permdown' }
-  )
+export type TrackerMessage = { readonly replica: ReplicaKey } & (
+  | { readonly kind: 'heartbeat'; readonly delta: Delta | undefined; readonly context: Context }
+  | { readonly kind: 'transfer-request'; readonly ref: Term; readonly context: Context }
+  | { readonly kind: 'transfer'; readonly delta: Delta }
+  | { readonly kind: 'transfer-all'; readonly state: Mergeable }
+  | { readonly kind: 'permdown' }
+)
 
-export function heartbeat(replica: ReplicaKey, delta: Delta | undefined, context: Context, shape: MapSetShape): Term {
-  const changes = delta === undefined ? EMPTY : deltaTerm(replica, delta, shape)
+export function heartbeat(replica: ReplicaKey, delta: Delta | undefined, context: Context): Term {
+  const changes = delta === undefined ? EMPTY : deltaTerm(replica, delta)
   return tuple(PUB, HEARTBEAT, replicaTerm(replica), changes, clockTerm(replica, context))
 }
 
@@ -60,12 +53,12 @@ export function transferRequest(ref: Reference, replica: ReplicaKey, context: Co
   return tuple(PUB, TRANSFER_REQ, ref, replicaTerm(replica), clockTerm(replica, context))
 }
 
-export function transferDelta(ref: Term, replica: ReplicaKey, delta: Delta, shape: MapSetShape): Term {
-  return tuple(PUB, TRANSFER_ACK, ref, replicaTerm(replica), deltaTerm(replica, delta, shape))
+export function transferDelta(ref: Term, replica: ReplicaKey, delta: Delta): Term {
+  return tuple(PUB, TRANSFER_ACK, ref, replicaTerm(replica), deltaTerm(replica, delta))
 }
 
-export function transferAll(ref: Term, replica: ReplicaKey, state: Mergeable, shape: MapSetShape): Term {
-  return tuple(PUB, TRANSFER_ACK, ref, replicaTerm(replica), stateTerm(replica, state, shape))
+export function transferAll(ref: Term, replica: ReplicaKey, state: Mergeable): Term {
+  return tuple(PUB, TRANSFER_ACK, ref, replicaTerm(replica), stateTerm(replica, state))
 }
 
 export function gracefulPermdown(replica: ReplicaKey): Term {
@@ -104,11 +97,11 @@ function contextTerm(context: Context): Map<Term, Term> {
 }
 
 /** `%Phoenix.Tracker.State{mode: :delta}`, which contains its values. */
-function deltaTerm(replica: ReplicaKey, delta: Delta, shape: MapSetShape): Term {
+function deltaTerm(replica: ReplicaKey, delta: Delta): Term {
   return struct({
     replica: replicaTerm(replica),
     context: new Map(),
-    clouds: cloudsTerm(delta, shape),
+    clouds: cloudsTerm(delta),
     values: valuesTerm(delta),
     mode: DELTA,
     replicas: new Map(),
@@ -117,11 +110,11 @@ function deltaTerm(replica: ReplicaKey, delta: Delta, shape: MapSetShape): Term 
 }
 
 /** `{%Phoenix.Tracker.State{mode: :normal}, Values}`. */
-function stateTerm(replica: ReplicaKey, state: Mergeable, shape: MapSetShape): Term {
+function stateTerm(replica: ReplicaKey, state: Mergeable): Term {
   const term = struct({
     replica: replicaTerm(replica),
     context: contextTerm(state.context),
-    clouds: cloudsTerm(state, shape),
+    clouds: cloudsTerm(state),
     values: null,
     mode: NORMAL,
     replicas: new Map([[replicaTerm(replica), UP]]),
@@ -141,12 +134,12 @@ function struct(fields: Readonly<Record<string, Term>>): Term {
   return term
 }
 
-function cloudsTerm({ clouds }: Mergeable, shape: MapSetShape): Term {
+function cloudsTerm({ clouds }: Mergeable): Term {
   const term = new Map<Term, Term>()
   for (const [replica, cloud] of clouds) {
     const name = replicaTerm(replica)
     const tags = Array.from(cloud, (clock) => tuple(name, clock))
-    term.set(name, makeMapSet(tags, shape))
+    term.set(name, makeMapSet(tags))
   }
 
   return term
@@ -174,8 +167,6 @@ const RANGE = atom('range')
  * only the rest could remove valid entries.
  */
 class MessageReader {
-  /** The `MapSet` layout of the sets that were read. */
-  #shape: MapSetShape | undefined
   #remainingItems: number
 
   /** @param maxItems maximum number of entries, tags and clocks */
@@ -190,7 +181,7 @@ class MessageReader {
       const [, , sender, changes, clock] = elements(message, 5)
       const context = this.#context(elements(clock, 2)[1])
       const delta = changes === EMPTY ? undefined : this.#delta(changes)
-      return { kind: 'heartbeat', replica: toReplica(sender), delta, context, shape: this.#shape }
+      return { kind: 'heartbeat', replica: toReplica(sender), delta, context }
     }
 
     const [, type, ref, sender, content] = elements(message, 5)
@@ -199,8 +190,8 @@ class MessageReader {
       return { kind: 'transfer-request', replica, ref, context: this.#context(elements(content, 2)[1]) }
     }
     check(type === TRANSFER_ACK)
-    if (isTuple(content)) return { kind: 'transfer-all', replica, state: this.#state(content), shape: this.#shape }
-    return { kind: 'transfer', replica, delta: this.#delta(content), shape: this.#shape }
+    if (isTuple(content)) return { kind: 'transfer-all', replica, state: this.#state(content) }
+    return { kind: 'transfer', replica, delta: this.#delta(content) }
   }
 
   /** `%Phoenix.Tracker.State{mode: :delta}` */
@@ -229,11 +220,8 @@ class MessageReader {
     const clouds: MutableClouds = new Map()
     for (const [key, set] of this.#map(term)) {
       const replica = toReplica(key)
-      const read = readMapSet(set)
-      check(read !== undefined)
-      this.#shape = read.shape
       const cloud = new Set<number>()
-      for (const element of read.elements) {
+      for (const element of readMapSet(set)) {
         const tag = toTag(element)
         check(--this.#remainingItems >= 0 && tag.replica === replica)
         cloud.add(tag.clock)
@@ -296,28 +284,20 @@ function toTag(term: Term): { readonly replica: ReplicaKey; readonly clock: numb
 
 const MAP_SET = atom('Elixir.MapSet')
 const MAP = atom('map')
-const VERSION = atom('version')
 
-/**
- * The layout of a `MapSet`, which depends on the Elixir version. Every layout has a `map` field, whose keys are the
- * elements. Elixir up to at least 1.14 also writes `version: 2`; 1.18 and later do not.
- */
-export type MapSetShape = 'versioned' | 'plain'
+// The keys of a `MapSet`'s `map` field are its elements. Elixir up to 1.14 also writes `version: 2`. Every version reads
+// both layouts, and Phoenix.Tracker never compares sets with `==`, so this node always writes the newer one.
 
-/** Reads a `MapSet` of any Elixir version. Returns undefined for other terms. */
-export function readMapSet(term: Term): { readonly elements: Iterable<Term>; readonly shape: MapSetShape } | undefined {
-  if (!(term instanceof Map) || term.get(STRUCT) !== MAP_SET) return undefined
+function readMapSet(term: Term): Iterable<Term> {
+  check(term instanceof Map && term.get(STRUCT) === MAP_SET)
   const map: unknown = term.get(MAP)
-  if (!(map instanceof Map)) return undefined
-  return { elements: map.keys() as Iterable<Term>, shape: term.has(VERSION) ? 'versioned' : 'plain' }
+  check(map instanceof Map)
+  return map.keys()
 }
 
-export function makeMapSet(elements: Iterable<Term>, shape: MapSetShape): Term {
-  const map = new Map<Term, Term>()
-  for (const element of elements) map.set(element, [])
-  const set = new Map<Term, Term>([
+export function makeMapSet(elements: readonly Term[]): Term {
+  return new Map<Term, Term>([
     [STRUCT, MAP_SET],
-    [MAP, map],
+    [MAP, new Map(elements.map((element) => [element, []]))],
   ])
-  return shape === 'versioned' ? set.set(VERSION, 2) : set
 }

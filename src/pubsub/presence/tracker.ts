@@ -11,7 +11,6 @@ import { countAll, type Diff, type Entry, keepDominant, type ReplicaContext, res
 import {
   gracefulPermdown,
   heartbeat,
-  type MapSetShape,
   readMessage,
   type TrackerMessage,
   transferAll,
@@ -77,8 +76,6 @@ export class Tracker {
   readonly #state: PresenceState
   readonly #replicas: Replicas
   readonly #deltas: DeltaGenerations
-  /** The `MapSet` layout that each node used last. */
-  readonly #shapes = new Map<string, MapSetShape>()
   /** The last vector clock of each node, since the clocks were last compared. */
   readonly #clocks = new Map<string, ReplicaContext>()
   /** Transfers that each node has requested in this period. */
@@ -146,7 +143,6 @@ export class Tracker {
   receive(message: Term, node: string | undefined): void {
     const read = readMessage(message, this.#setup.options.maxEntries * 4)
     if (read === undefined || replicaName(read.replica) !== node) return this.#reject('malformed', node)
-    if (read.shape !== undefined) this.#shapes.set(node, read.shape)
     this.#handle(read, node)
   }
 
@@ -241,13 +237,12 @@ export class Tracker {
 
     const { ref, context } = request
     const { transport, replica: own } = this.#setup
-    const shape = this.#shapes.get(node) ?? this.#broadcastShape()
     const delta = this.#deltas.find(context)
     transport.send(
       node,
       delta === undefined
-        ? transferAll(ref, own, this.#state.extract(context), shape)
-        : transferDelta(ref, own, extractDelta(delta, context), shape),
+        ? transferAll(ref, own, this.#state.extract(context))
+        : transferDelta(ref, own, extractDelta(delta, context)),
     )
   }
 
@@ -278,16 +273,15 @@ export class Tracker {
     const { transport, replica, options } = this.#setup
     if (this.#state.hasDelta) {
       const delta = this.#state.takeDelta()
-      transport.broadcast(heartbeat(replica, delta, this.#state.clocks, this.#broadcastShape()))
+      transport.broadcast(heartbeat(replica, delta, this.#state.clocks))
       this.#deltas.push(this.#state.peekDelta(), delta)
       this.#silentPeriods = 0
     } else if (this.#silentPeriods >= options.maxSilentPeriods) {
-      transport.broadcast(heartbeat(replica, undefined, this.#state.clocks, 'plain'))
+      transport.broadcast(heartbeat(replica, undefined, this.#state.clocks))
       this.#silentPeriods = 0
     } else {
       // Only newcomers need to learn of this node. A broadcast by every node would cost N² clocks of N entries each.
-      for (const node of this.#newcomers)
-        transport.send(node, heartbeat(replica, undefined, this.#state.clocks, 'plain'))
+      for (const node of this.#newcomers) transport.send(node, heartbeat(replica, undefined, this.#state.clocks))
       this.#silentPeriods++
     }
     this.#newcomers.clear()
@@ -321,20 +315,10 @@ export class Tracker {
         this.#clocks.delete(name)
         this.#synced.delete(name)
         this.#reportedClocks.delete(name)
-        if (this.#replicas.get(name) === undefined) this.#shapes.delete(name)
       }
 
       this.#setup.events.replica(step, name)
     }
-  }
-
-  /**
-   * The `MapSet` layout for broadcasts. Every Elixir version reads both layouts, but older versions write `versioned`,
-   * so that layout is used as soon as such a node joins.
-   */
-  #broadcastShape(): MapSetShape {
-    for (const shape of this.#shapes.values()) if (shape === 'versioned') return 'versioned'
-    return 'plain'
   }
 
   #changed(diff: Diff): void {

@@ -162,7 +162,7 @@ async function recordTracker(listener: Listener, elixir: OtpNode): Promise<Recor
     [replica, 2],
   ])
   // The tracker requests a transfer from a node that is ahead of it.
-  listener.broadcast(topic, heartbeat(us, undefined, new Map([[us, 5]]), 'plain'))
+  listener.broadcast(topic, heartbeat(us, undefined, new Map([[us, 5]])))
   const request = await listener.nextOfTracker('transfer_req')
   await elixir.eval('Phoenix.Tracker.graceful_permdown(App.Presence)', { apart: true })
   const permdown = await listener.nextOfTracker('graceful_permdown')

@@ -222,25 +222,6 @@ describe('a tracker', () => {
     expect(traffic(net).filter((line) => line.startsWith('a'))).toEqual([])
   })
 
-  it('writes sets in the layout of the receiving node, and to all nodes in the oldest layout', () => {
-    const net = new FakeTrackers(['a', 'b', 'c'])
-    net.clock.advance(1000)
-    const other = new PresenceState(ref('b'))
-    other.join(someone('k'))
-    const shapes = () =>
-      net.sent
-        .splice(0)
-        .filter(({ from }) => from === 'a')
-        .flatMap(({ message }) => readMessage(decoded(message), 10_000)?.shape ?? [])
-    net.join(0)
-    net.clock.advance(1500)
-    expect(new Set(shapes())).toEqual(new Set(['plain']))
-    net.at(0).tracker.receive(decoded(heartbeat(ref('b'), other.takeDelta(), other.context, 'versioned')), 'b')
-    net.join(0)
-    net.clock.advance(1500)
-    expect(new Set(shapes())).toEqual(new Set(['versioned']))
-  })
-
   describe('rejects', () => {
     it('messages that are malformed or name another sender', () => {
       const net = new FakeTrackers(['a', 'b'])
@@ -258,8 +239,8 @@ describe('a tracker', () => {
       for (let i = 0; i < 9; i++) many.join(someone(i))
       const few = new PresenceState(ref('c'))
       for (let i = 0; i < 5; i++) few.join(someone(i))
-      tracker.receive(decoded(heartbeat(ref('b'), many.takeDelta(), many.context, 'plain')), 'b')
-      tracker.receive(decoded(heartbeat(ref('c'), few.takeDelta(), few.context, 'plain')), 'c')
+      tracker.receive(decoded(heartbeat(ref('b'), many.takeDelta(), many.context)), 'b')
+      tracker.receive(decoded(heartbeat(ref('c'), few.takeDelta(), few.context)), 'c')
       expect(net.errors).toEqual(['limit c'])
       expect(tracker.state.size).toBe(9)
     })
@@ -268,7 +249,7 @@ describe('a tracker', () => {
       const net = new FakeTrackers(['a'], { options: { maxEntries: 5 } })
       const { tracker } = net.at(0)
       const remote = new PresenceState(ref('b'))
-      const send = () => tracker.receive(decoded(heartbeat(ref('b'), remote.takeDelta(), remote.context, 'plain')), 'b')
+      const send = () => tracker.receive(decoded(heartbeat(ref('b'), remote.takeDelta(), remote.context)), 'b')
       for (let i = 1; i < 5; i++) remote.join(someone(i))
       const entry = remote.join(someone(0))
       send()
@@ -280,7 +261,7 @@ describe('a tracker', () => {
       send()
 
       const request = new Reference(entry.pid.nodeAtom, [1], 1)
-      tracker.receive(decoded(transferAll(request, ref('b'), remote.extract(remote.context), 'plain')), 'b')
+      tracker.receive(decoded(transferAll(request, ref('b'), remote.extract(remote.context))), 'b')
 
       expect([net.errors, tracker.state.size]).toEqual([[], 4])
     })
@@ -291,7 +272,7 @@ describe('a tracker', () => {
       for (let n = 0; n < 10; n++) {
         const clouds = new Map([[ref('b'), new Set(Array.from({ length: 90 }, (_, i) => 2 + 2 * (n * 90 + i)))]])
         const delta = { context: new Map(), clouds, values: new Map(), start: new Map(), end: new Map() }
-        tracker.receive(decoded(heartbeat(ref('b'), delta, new Map([[ref('b'), 5000]]), 'plain')), 'b')
+        tracker.receive(decoded(heartbeat(ref('b'), delta, new Map([[ref('b'), 5000]]))), 'b')
       }
       expect(net.errors).toEqual(Array.from({ length: 8 }, () => 'limit b'))
     })
@@ -317,8 +298,8 @@ describe('a tracker', () => {
       net.clock.advance(1000)
       const strange = new PresenceState(ref('b', 9))
       strange.join(someone('k', tuple(1, 2)))
-      net.at(0).tracker.receive(decoded(transferAll(1, ref('b', 9), strange.extract(strange.context), 'plain')), 'b')
-      net.at(0).tracker.receive(decoded(heartbeat(ref('b', 9), strange.takeDelta(), strange.context, 'plain')), 'b')
+      net.at(0).tracker.receive(decoded(transferAll(1, ref('b', 9), strange.extract(strange.context))), 'b')
+      net.at(0).tracker.receive(decoded(heartbeat(ref('b', 9), strange.takeDelta(), strange.context)), 'b')
       expect(net.errors).toEqual([])
       expect(net.at(0).tracker.state.size).toBe(1)
       expect([...net.at(0).tracker.state.topics()]).toEqual([])
