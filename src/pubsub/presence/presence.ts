@@ -26,7 +26,7 @@ import {
 import { type PresenceEvents, PresenceReports, type PresenceWatch } from './presence-reports.ts'
 import { type Meta, type Present, Views } from './present.ts'
 import { freshVersion, replicaKey } from './replicas.ts'
-import { type PresenceHost, type RefusalCause, Shard, shardNumber, type Tracker } from './tracker.ts'
+import { openShard, type PresenceHost, type RefusalCause, shardNumber, type Tracker } from './tracker.ts'
 
 /**
  * A replicated list of the users on each topic, with metadata. Created by `pubsub.presence`.
@@ -114,7 +114,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   readonly #terms: TermNormalizer
   readonly #views: Views
   readonly #owners: Owners
-  readonly #shards: readonly Shard[]
+  readonly #shards: readonly Tracker[]
   readonly #handles: HandleOwner
   readonly #reports: PresenceReports
   #closed = false
@@ -162,7 +162,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
           clock,
           totalSize: () => this.size,
         }
-        return new Shard(number, setup, host, this.#reports.ofShard(number))
+        return openShard(number, setup, host, this.#reports.ofShard(number))
       })
     } catch (error) {
       // The first shard could not subscribe, because the pub/sub has the `publishOnly` option.
@@ -182,7 +182,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   }
 
   get size(): number {
-    return this.#shards.reduce((sum, { tracker }) => sum + tracker.state.size, 0)
+    return this.#shards.reduce((sum, tracker) => sum + tracker.state.size, 0)
   }
 
   /** The name of the first option that differs from the presence's. */
@@ -192,13 +192,13 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
 
   /** Called when a node joins the pub/sub. */
   nodeUp(name: string): void {
-    for (const { tracker } of this.#shards) tracker.nodeUp(name)
+    for (const tracker of this.#shards) tracker.nodeUp(name)
   }
 
   nodes(): PresenceNode[] {
-    const replicas = this.#shards.flatMap(({ tracker }) => [...tracker.replicas])
+    const replicas = this.#shards.flatMap((tracker) => [...tracker.replicas])
     const up = new Set(replicas.filter(({ down }) => !down).map(({ name }) => name))
-    const isSynced = (name: string): boolean => this.#shards.every(({ tracker }) => tracker.isSynced(name))
+    const isSynced = (name: string): boolean => this.#shards.every((tracker) => tracker.isSynced(name))
     const names = new Set(replicas.map(({ name }) => name))
     return Array.from(names, (name) => ({ name, up: up.has(name), synced: isSynced(name) }))
   }
@@ -227,7 +227,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
 
     const given = options.pid === undefined ? undefined : toPid(options.pid)
     const ownKey = this.#terms.key(key)
-    const { tracker } = this.#shardFor(topic)
+    const tracker = this.#shardFor(topic)
     if (given !== undefined && this.#findHandle(given, topic, keyId(ownKey)) !== undefined) {
       throw new OptionError('key', key, 'one that this process does not already have on this topic')
     }
@@ -270,8 +270,10 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
   }
 
   topics(): string[] {
-    return this.#shards.flatMap(({ tracker: { state }, number }) =>
-      [...state.topics()].filter((topic) => this.#shardFor(topic).number === number && !isEmpty(state.ofTopic(topic))),
+    return this.#shards.flatMap((tracker) =>
+      [...tracker.state.topics()].filter(
+        (topic) => this.#shardFor(topic) === tracker && !isEmpty(tracker.state.ofTopic(topic)),
+      ),
     )
   }
 
@@ -311,7 +313,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
     if (handle.entry !== entry) return handle.entry !== undefined && this.#update(handle, meta)
     const term = this.#terms.meta(meta, handle.ref)
     this.#reports.change(() => {
-      handle.entry = this.#shardFor(handle.topic).tracker.update(entry, term)
+      handle.entry = this.#shardFor(handle.topic).update(entry, term)
     })
     return true
   }
@@ -324,7 +326,7 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
         if (entry === undefined) continue
         handle.entry = undefined
         this.#owners.delete(handle)
-        this.#shardFor(topic).tracker.untrack([entry])
+        this.#shardFor(topic).untrack([entry])
       }
     })
   }
@@ -336,11 +338,11 @@ export class PresenceImpl<M extends object = Meta> extends EventEmitter<Presence
 
   /** @throws OptionError */
   #stateOf(topic: string): Tracker['state'] {
-    return this.#shardFor(checkTopic(topic)).tracker.state
+    return this.#shardFor(checkTopic(topic)).state
   }
 
-  #shardFor(topic: string): Shard {
-    return this.#shards[shardNumber(topic, this.#options.poolSize)] as Shard
+  #shardFor(topic: string): Tracker {
+    return this.#shards[shardNumber(topic, this.#options.poolSize)] as Tracker
   }
 
   #assertOpen(): void {

@@ -34,6 +34,8 @@ export type RefusalCause =
 export interface TrackerTransport {
   broadcast(message: Term): void
   send(node: string, message: Term): void
+  /** Stops receiving. */
+  close?(): void
 }
 
 /** Callbacks of a tracker. */
@@ -146,12 +148,13 @@ export class Tracker {
     this.#handle(read, node)
   }
 
-  /** Stops sending. With `permdown`, tells the other nodes to remove the entries of this node immediately. */
+  /** Stops sending and receiving. With `permdown`, tells the other nodes to remove the entries of this node immediately. */
   close(permdown: boolean): void {
     if (this.#timer === undefined) return
     this.#timer.cancel()
     this.#timer = undefined
     if (permdown) this.#setup.transport.broadcast(gracefulPermdown(this.#setup.replica))
+    this.#setup.transport.close?.()
   }
 
   #handle(message: TrackerMessage, node: string): void {
@@ -349,7 +352,7 @@ export interface PresenceHost {
   hasSubscribers(topic: string): boolean
 }
 
-/** Callbacks of a {@link Shard}. */
+/** Callbacks of a shard. */
 export interface ShardEvents extends TrackerEvents {
   /** The pub/sub threw when a message was sent to a node, or to all if `node` is undefined. */
   failed(error: unknown, node: string | undefined): void
@@ -361,53 +364,35 @@ export function shardNumber(topic: string, poolSize: number): number {
 }
 
 /**
- * One of the trackers that a presence's topics are spread over. It talks to its counterparts on other nodes over a
- * pub/sub topic.
+ * Starts one of the trackers that a presence's topics are spread over. It talks to its counterparts on other nodes over
+ * a pub/sub topic.
+ *
+ * @throws TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`
  */
-export class Shard {
-  readonly number: number
-  readonly tracker: Tracker
-  readonly #subscription: Subscription
+export function openShard(
+  number: number,
+  setup: Omit<TrackerSetup, 'transport' | 'events'>,
+  { pubsub, node }: PresenceHost,
+  events: ShardEvents,
+): Tracker {
+  const topic = `phx_presence:${setup.options.name}_shard${number}`
+  const subscription = pubsub.subscribe(topic, {
+    ...LOSSLESS,
+    onMessage: (message, delivery) => {
+      if (delivery.node !== node.name) tracker.receive(message, delivery.node)
+    },
+  })
 
-  /** @throws TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED` */
-  constructor(
-    number: number,
-    setup: Omit<TrackerSetup, 'transport' | 'events'>,
-    { pubsub, node }: PresenceHost,
-    events: ShardEvents,
-  ) {
-    const topic = `phx_presence:${setup.options.name}_shard${number}`
-    this.number = number
-    const subscription = pubsub.subscribe(topic, {
-      ...LOSSLESS,
-      onMessage: (message, delivery) => {
-        if (delivery.node !== node.name) this.tracker.receive(message, delivery.node)
-      },
-    })
-
-    this.#subscription = subscription
-    // A failed send is treated as a lost message, which the trackers recover from.
-    const attempt = (send: () => void, to: string | undefined): void => {
-      try {
-        send()
-      } catch (error) {
-        events.failed(error, to)
-      }
+  const send = (to: string | undefined, message: Term): void => {
+    try {
+      if (to === undefined) pubsub.broadcastFrom(subscription, topic, message, INTERNAL_PROTOCOL)
+      else pubsub.directBroadcast(to, topic, message, INTERNAL_PROTOCOL)
+    } catch (error) {
+      // A failed send is treated as a lost message, which the trackers recover from.
+      events.failed(error, to)
     }
-
-    this.tracker = new Tracker({
-      ...setup,
-      events,
-      transport: {
-        broadcast: (message) =>
-          attempt(() => pubsub.broadcastFrom(subscription, topic, message, INTERNAL_PROTOCOL), undefined),
-        send: (to, message) => attempt(() => pubsub.directBroadcast(to, topic, message, INTERNAL_PROTOCOL), to),
-      },
-    })
   }
-
-  close(permdown: boolean): void {
-    this.tracker.close(permdown)
-    this.#subscription.close()
-  }
+  const transport = { send, broadcast: (message: Term) => send(undefined, message), close: () => subscription.close() }
+  const tracker = new Tracker({ ...setup, events, transport })
+  return tracker
 }
