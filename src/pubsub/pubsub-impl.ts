@@ -42,7 +42,7 @@ import { type RetainedStamp, RetainedValues, type RetainOptions } from './retain
 import type { MessageStream } from './stream.ts'
 import { SchemaGate, type Subscription, SubscriptionImpl } from './subscription.ts'
 import { SubscriptionFactory } from './subscription-factory.ts'
-import { TopicImpl } from './topic.ts'
+import { createTopic } from './topic.ts'
 
 export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
   readonly name: string
@@ -207,7 +207,7 @@ export class PubSubImpl extends EventEmitter<PubSubEvents> implements PubSub {
   ): Topic<T, unknown extends Input ? never : Input> {
     checkTopic(name)
     if (schema !== undefined) checkSchema(schema, 'schema')
-    return new TopicImpl(name, this, (options) =>
+    return createTopic(name, this, (options) =>
       this.#subscribe(
         name,
         options,
