@@ -5,8 +5,8 @@ import { CONDITION_DELAY_MS, type Conditions, FAILURE_BURST_GAP_MS } from '../ba
 import { errorOrigin } from '../base/error-origin.ts'
 import { EventHub } from '../base/events.ts'
 import type { Limits } from '../base/limits.ts'
+import { LogThrottle } from '../base/log-throttle.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
-import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
@@ -19,7 +19,7 @@ const eventChannel = channelWithoutContext('tsunagi:pubsub:event')
 
 /** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
 const MAX_PENDING_EVENTS = 1_000
-const MAX_TRACKED_ERRORS = 1_000
+const LOG_INTERVAL_MS = 60_000
 const DISCONNECTED = 'pubsub-disconnected'
 
 /** Reports what happens in a pub/sub: emits events, counts losses, and logs. */
@@ -32,9 +32,9 @@ export class PubSubReports {
   readonly #clock: Clock
   readonly #conditions: Conditions
   readonly #lastDroppedTopics = new Map<DropCause, string | undefined>()
-  readonly #losses = new Map<DropCause, LogBackoff>()
-  /** By kind of callback and origin of the error. */
-  readonly #failures = new Map<string, LogBackoff>()
+  readonly #losses = new Map<DropCause, number>()
+  /** By the cause of a loss, or by the kind of callback and the origin of its error. */
+  readonly #logThrottle = new LogThrottle()
   /** Losses caused by the `dropped` listeners themselves. */
   readonly #pending: Dropped[] = []
   #emitting = false
@@ -64,7 +64,7 @@ export class PubSubReports {
 
   /** The number of lost messages by cause. */
   get dropped(): Partial<Record<DropCause, number>> {
-    return Object.fromEntries(Array.from(this.#losses, ([cause, { total }]) => [cause, total]))
+    return Object.fromEntries(this.#losses)
   }
 
   lastDroppedTopic(cause: DropCause): string | undefined {
@@ -183,28 +183,21 @@ export class PubSubReports {
   }
 
   #logLoss(cause: DropCause, count: number, { topic, node, error }: DropDetail): void {
-    const losses = getOrAdd(this.#losses, cause, () => new LogBackoff())
-    const unlogged = losses.add(count, this.#clock.now())
-    if (unlogged === 0) return
+    const total = (this.#losses.get(cause) ?? 0) + count
+    this.#losses.set(cause, total)
+    if (!this.#logThrottle.every(LOG_INTERVAL_MS, this.#clock.now(), cause)) return
+
     const where = `${topic === undefined ? '' : ` on ${formatTopic(topic)}`}${node === undefined ? '' : ` (${node})`}`
     this.#logger.warn(
-      { cause, count: unlogged, topic, node, err: error },
-      `${unlogged} message${unlogged === 1 ? '' : 's'} lost, most recently${where}: ${cause}`,
+      { cause, count: total, topic, node, err: error },
+      `${total} message${total === 1 ? '' : 's'} lost so far, most recently${where}: ${cause}`,
     )
   }
 
   /** Logs errors in the user's own callbacks. */
   #logFailure(topic: string, error: unknown, callback: string): void {
-    const key = `${callback} ${errorOrigin(error)}`
-    const failures = this.#failures.get(key) ?? new LogBackoff()
-    setLatest(this.#failures, key, failures, MAX_TRACKED_ERRORS)
-    const unlogged = failures.add(1, this.#clock.now())
-    if (unlogged === 0) return
-    const times = unlogged === 1 ? '' : ` ${unlogged} times, most recently`
-    this.#logger.error(
-      { topic, count: unlogged, err: error },
-      `${callback} threw${times} on a message to ${formatTopic(topic)}`,
-    )
+    if (!this.#logThrottle.every(LOG_INTERVAL_MS, this.#clock.now(), `${callback} ${errorOrigin(error)}`)) return
+    this.#logger.error({ topic, err: error }, `${callback} threw on a message to ${formatTopic(topic)}`)
   }
 
   #emit<K extends keyof PubSubEvents>(
@@ -273,32 +266,4 @@ export interface PubSubStats {
   readonly dropped: Readonly<Partial<Record<DropCause, number>>>
   /** The retained values on this node. */
   readonly retained: { readonly topics: number; readonly bytes: number }
-}
-
-/** The initial interval between rate-limited log lines. It doubles with each line, up to the maximum. */
-const INITIAL_LOG_INTERVAL_MS = 1_000
-const MAX_LOG_INTERVAL_MS = 60_000
-
-/** Counts frequent events, and logs their number at growing intervals. */
-export class LogBackoff {
-  total = 0
-  #unlogged = 0
-  #notBefore = 0
-  #interval = INITIAL_LOG_INTERVAL_MS
-
-  /**
-   * Counts events. Returns the number of events to log now, including earlier ones that were not logged; 0 for none.
-   */
-  add(count: number, now: number): number {
-    const first = this.total === 0
-    this.total += count
-    this.#unlogged += count
-    if (!first && now < this.#notBefore) return 0
-    const wasIdle = first || now > this.#notBefore + MAX_LOG_INTERVAL_MS
-    this.#interval = wasIdle ? INITIAL_LOG_INTERVAL_MS : Math.min(this.#interval * 2, MAX_LOG_INTERVAL_MS)
-    this.#notBefore = now + this.#interval
-    const unlogged = this.#unlogged
-    this.#unlogged = 0
-    return unlogged
-  }
 }

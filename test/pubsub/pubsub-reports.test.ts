@@ -36,18 +36,11 @@ describe('the reports of a pub/sub', () => {
     expect(emitted).toBe(6000)
     expect(reports.dropped).toEqual({ 'link-full': 6000 })
     expect(lines.slice(0, 3)).toEqual([
-      'pub/sub P: 1 message lost, most recently on "t" (b@host): link-full',
-      'pub/sub P: 10 messages lost, most recently on "t" (b@host): link-full',
-      'pub/sub P: 20 messages lost, most recently on "t" (b@host): link-full',
+      'pub/sub P: 1 message lost so far, most recently on "t" (b@host): link-full',
+      'pub/sub P: 601 messages lost so far, most recently on "t" (b@host): link-full',
+      'pub/sub P: 1201 messages lost so far, most recently on "t" (b@host): link-full',
     ])
-    expect(lines.length).toBeLessThan(20)
-    clock.advance(200_000)
-    for (let n = 0; n < 2; n++) {
-      lines.length = 0
-      reports.lost('link-full', 1)
-      clock.advance(1000)
-      expect(lines).toHaveLength(1)
-    }
+    expect(lines).toHaveLength(10)
   })
 
   it('emit each error of a subscriber, and log few lines if it fails all the time', () => {
@@ -59,13 +52,10 @@ describe('the reports of a pub/sub', () => {
     const error = new Error('thrown')
     for (let n = 0; n < 1000; n++) reports.subscriberFailed(subscription, error)
     expect(emitted).toBe(1000)
-    clock.advance(1000)
+    clock.advance(60_000)
     reports.subscriberFailed(subscription, error)
     const shown = `"${'x'.repeat(57)}..."`
-    expect(lines).toEqual([
-      `pub/sub P: a subscriber threw on a message to ${shown}`,
-      `pub/sub P: a subscriber threw 1000 times, most recently on a message to ${shown}`,
-    ])
+    expect(lines).toEqual(new Array(2).fill(`pub/sub P: a subscriber threw on a message to ${shown}`))
   })
 
   it('log once that the engine is not connected, and again for another reason', () => {
