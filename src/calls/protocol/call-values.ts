@@ -55,24 +55,14 @@ function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | und
   }
   if (!error.message.startsWith('an instance of ')) return undefined
   if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
-  if (types !== undefined && !types.sendsInstances && isSendableAsPlain(value, types)) {
-    return "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
-  }
-  return 'Convert it to plain data, or register its class in `types`.'
+  const advice = 'Convert it to plain data, or register its class in `types`.'
+  if (types?.sendsInstances !== false) return advice
+  return `${advice} To send entities and DTOs as plain objects, use startNode({ instances: 'json' }).`
 }
 
 /** Follows the path of an `EncodeError`. Returns undefined if it leads through a `Map` or an unusual key. */
 function valueAt(value: unknown, path: string): unknown {
   return (path.match(/[^.[\]]+/g) ?? []).reduce((outer, key) => (outer as Record<string, unknown>)?.[key], value)
-}
-
-function isSendableAsPlain(value: unknown, types: TypeRegistry): boolean {
-  try {
-    encodeTerm(callValue(toPlainInstances(value, types)), ANY_KEYS, types)
-    return true
-  } catch {
-    return false
-  }
 }
 
 /** Applies the `instances` option. Even a value that could be sent is converted, since its `toJSON` may hide a secret. */

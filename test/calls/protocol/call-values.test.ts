@@ -233,11 +233,11 @@ it("an actor's stored result keeps its long keys", () => {
   expect(new ReplyCache(stored).check(header)).toStrictEqual([1, false, new AnyKeysTerm(result.bytes, [], [])])
 })
 
-it('the error for an instance advises the `instances` option only if that helps', async () => {
+it('the error for an instance says how to send it', async () => {
   const { asArgument } = await setup('local')
   await expect(asArgument(Promise.resolve())).rejects.toThrow(/Is an `await` missing\?$/)
   for (const value of [new Headers(), new Error('failed', { cause: new User() })]) {
-    await expect(asArgument(value)).rejects.toThrow(/register its class in `types`.$/)
+    await expect(asArgument(value)).rejects.toThrow(/register its class in `types`.*instances: 'json'/)
   }
 })
 
