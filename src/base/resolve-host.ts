@@ -10,10 +10,10 @@
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
+import { readdirSync, readFileSync } from 'node:fs'
 import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
 import { systemClock } from './clock.ts'
 import { setLatest } from './maps.ts'
-import { REQUESTED_POOL_SIZE, runningPoolSize } from './thread-pool.ts'
 import { abortable } from './wait.ts'
 
 /** A faster failure is cheap to repeat, as for a container that has not started yet. */
@@ -25,6 +25,11 @@ const RETRY_GAP_MS = 10
 const MAX_REMEMBERED_HOSTS = 1000
 const MAX_THREAD_WAIT_MS = 200
 const MAX_ANSWER_AGE_MS = 30_000
+const DEFAULT_POOL_SIZE = 4
+/** The main thread, four V8 workers, the scheduler of their delayed tasks, and the inspector. */
+const THREADS_BESIDE_POOL = 7
+
+const REQUESTED_POOL_SIZE: number = Number(process.env.UV_THREADPOOL_SIZE) || DEFAULT_POOL_SIZE
 const lookupThreads = (poolSize: number): number => Math.max(2, Math.ceil(poolSize / 2))
 const LOOKUP_THREADS = lookupThreads(REQUESTED_POOL_SIZE)
 
@@ -154,6 +159,22 @@ function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<
 
 function retryThreads(): number {
   return Math.floor(Math.min(LOOKUP_THREADS, lookupThreads(runningPoolSize())) / 2)
+}
+
+/**
+ * The size of libuv's thread pool, once it has started. libuv ignores a `UV_THREADPOOL_SIZE` that is set after that, as
+ * dotenv often does. Node.js 20 does not name the pool's threads, so the result is an estimate there.
+ */
+function runningPoolSize(): number {
+  try {
+    const names = readdirSync('/proc/self/task').map((id) => readFileSync(`/proc/self/task/${id}/comm`, 'utf8'))
+    const named = names.filter((name) => name === 'libuv-worker\n').length
+    if (named > 0) return named
+    if (names.length < REQUESTED_POOL_SIZE + THREADS_BESIDE_POOL) return DEFAULT_POOL_SIZE
+  } catch {
+    // Without Linux's list of threads, the variable is all that is known.
+  }
+  return REQUESTED_POOL_SIZE
 }
 
 /** Called when someone begins to wait for a dial, which must depend on neither an earlier query nor other hosts' retries. */

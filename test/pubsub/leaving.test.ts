@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import type { NodeInternals } from '../../src/node/node-internals.ts'
-import { leavingPubSubs } from '../../src/pubsub/leaving.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
+import { leavingPubSubs } from '../../src/pubsub/pubsubs.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { LogBook } from '../erlang/process/network.ts'
