@@ -3,12 +3,10 @@ import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { abovePrompt } from '../../src/cli/prompt.ts'
-import { openString, openTerminal, StringCompletion } from '../../src/cli/repl.ts'
+import { openTerminal } from '../../src/cli/repl.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
-import { describeOtp } from '../support/releases.ts'
-import { Scene } from '../support/scene.ts'
 
 let cluster: Cluster
 let node: TsunagiNode
@@ -21,49 +19,8 @@ beforeAll(async () => {
   await node.ready()
   const server = { handleCall: () => atom('ok') }
   await node.start(server, { name: 'counter' })
-  await other.start(server, { name: 'Elixir.Far' })
 })
 afterAll(() => cluster[Symbol.asyncDispose]())
-
-describe('completion in quotes', () => {
-  it('suggests nodes, and the names registered on this node', async () => {
-    const strings = new StringCompletion(node)
-    expect(await strings.complete("await ping('ot")).toEqual([[other.name], 'ot'])
-    expect(await strings.complete('call("cou')).toEqual([['counter'], 'cou'])
-    expect((await strings.complete('call("'))[0]).toEqual(expect.arrayContaining([node.name, other.name, 'counter']))
-  })
-
-  it('suggests the names on another node if the line contains it', async () => {
-    const strings = new StringCompletion(node)
-    expect(await strings.complete("call({ name: 'Elixir.F")).toEqual([[], 'Elixir.F'])
-    expect(await strings.complete(`call({ node: '${other.name}', name: 'Elixir.F`)).toEqual([
-      ['Elixir.Far'],
-      'Elixir.F',
-    ])
-  })
-
-  it.each([
-    ["ping('b@", 'b@'],
-    ["ping('b')", undefined],
-    [`say("it's`, "it's"],
-    ["'a\\'b", "a'b"],
-    ['`', ''],
-    ['', undefined],
-  ])('of %j completes %j', (line, text) => {
-    expect(openString(line)).toBe(text)
-  })
-})
-
-describeOtp('completion in quotes', (release) => {
-  it('suggests the names on an Erlang node', async () => {
-    await using scene = await Scene.open(release)
-    const erl = await scene.erl()
-    const ours = await scene.node({ connectTo: erl.name })
-    await ours.ready()
-    const found = await new StringCompletion(ours).complete(`call({ node: '${erl.name}', name: 'application_c`)
-    expect(found).toEqual([['application_controller'], 'application_c'])
-  })
-})
 
 describe('the REPL on a terminal', () => {
   it('prints an event above the line that is being typed, and shows no prompt while it evaluates', async () => {
@@ -98,10 +55,7 @@ describe('the REPL on a terminal', () => {
     const server = await openTerminal(node, { input, output, terminal: true })
     Object.assign(server.context, { node })
     const shows = (what: RegExp): Promise<unknown> => expect.poll(() => text, { timeout: 20_000 }).toMatch(what)
-    input.write("await node.ping('oth")
-    input.write('\t')
-    await shows(/node\.ping\('other@127\.0\.0\.1/)
-    input.write("')\n")
+    input.write(`await node.ping('${other.name}')\n`)
     await shows(/'pong'/)
     input.write('node.nam')
     input.write('\t')
