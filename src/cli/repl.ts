@@ -1,12 +1,10 @@
 import { type REPLServer, type ReplOptions, start } from 'node:repl'
 import { PassThrough } from 'node:stream'
 import { inspect } from 'node:util'
-import { errorMessage } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
-import { printable, printableWithColors } from '../base/terminal-text.ts'
+import { printableWithColors } from '../base/terminal-text.ts'
 import * as tsunagi from '../index.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
-import { columns } from './output.ts'
 import { protectPrompt } from './prompt.ts'
 
 /**
@@ -51,7 +49,6 @@ export async function openTerminal(
     ...streams,
   })
   protectPrompt(server)
-  addCommands(server, node)
   await keepHistory(server)
   return server
 }
@@ -66,36 +63,6 @@ async function keepHistory(server: REPLServer): Promise<void> {
   const path = process.env.TSUNAGI_REPL_HISTORY ?? homeFile('.tsunagi_repl_history') ?? ''
   // If the file cannot be used, the REPL prints a warning and continues without it.
   await new Promise((resolve) => server.setupHistory(path, resolve))
-}
-
-function addCommands(server: REPLServer, node: TsunagiNode): void {
-  const define = (name: string, help: string, action: (text: string) => Promise<string> | string): void => {
-    server.defineCommand(name, {
-      help,
-      async action(text) {
-        this.clearBufferedCommand()
-        try {
-          this.output.write(`${printableWithColors(await action(text.trim()))}\n`)
-        } catch (error) {
-          this.output.write(`${printable(errorMessage(error))}\n`)
-        }
-        this.displayPrompt()
-      },
-    })
-  }
-  define('nodes', 'List the nodes that this node is connected to', () => {
-    const rows = [
-      ...node.nodes('visible').map((it) => [it, 'visible']),
-      ...node.nodes('hidden').map((it) => [it, 'hidden']),
-    ]
-    return rows.length === 0 ? 'not connected to any other node' : columns(rows)
-  })
-  define('names', 'List the names registered on this node', () => node.registered().sort().map(printable).join('\n'))
-  define('connect', 'Connect to a node: .connect b@127.0.0.1', async (name) => {
-    await node.connect(name)
-    return `connected to ${name}`
-  })
-  define('ping', 'Ping a node: .ping b@127.0.0.1', (name) => node.ping(name))
 }
 
 function openPipe(): REPLServer {

@@ -4,7 +4,6 @@ import { PassThrough } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { abovePrompt } from '../../src/cli/prompt.ts'
 import { openTerminal } from '../../src/cli/repl.ts'
-import { atom } from '../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
 
@@ -17,8 +16,6 @@ beforeAll(async () => {
   other = await cluster.start('other')
   node = await cluster.start('app', { connectTo: other.name })
   await node.ready()
-  const server = { handleCall: () => atom('ok') }
-  await node.start(server, { name: 'counter' })
 })
 afterAll(() => cluster[Symbol.asyncDispose]())
 
@@ -45,7 +42,7 @@ describe('the REPL on a terminal', () => {
     vi.unstubAllEnvs()
   })
 
-  it('completes with Tab, supports await, and has its own commands', async () => {
+  it('completes with Tab, and supports await', async () => {
     vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
     const [input, output] = [new PassThrough(), new PassThrough()]
     let text = ''
@@ -61,16 +58,6 @@ describe('the REPL on a terminal', () => {
     input.write('\t')
     input.write('\n')
     await shows(/^'app@127\.0\.0\.1'\r?$/m)
-    input.write('.names\n')
-    await shows(/^counter\r?$/m)
-    input.write('.nodes\n')
-    await shows(/^other@127\.0\.0\.1 +hidden\r?$/m)
-    input.write('.ping nobody@127.0.0.1\n')
-    await shows(/^pang\r?$/m)
-    input.write('.connect nobody@127.0.0.1\n')
-    await shows(/no node named "nobody" runs/)
-    input.write('.help\n')
-    await shows(/\.connect +Connect to a node/)
     const closed = once(server, 'exit')
     server.close()
     await closed
