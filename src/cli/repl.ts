@@ -5,7 +5,6 @@ import { homeFile } from '../base/home-file.ts'
 import { printableWithColors } from '../base/terminal-text.ts'
 import * as tsunagi from '../index.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
-import { protectPrompt } from './prompt.ts'
 
 /**
  * Runs the Node.js REPL with top-level await. The node, its common methods and all `tsunagi` exports are in scope.
@@ -48,7 +47,6 @@ export async function openTerminal(
     writer: (value) => writerFor(server.useColors)(value),
     ...streams,
   })
-  protectPrompt(server)
   await keepHistory(server)
   return server
 }

@@ -2,7 +2,6 @@
 import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
-import { abovePrompt } from '../../src/cli/prompt.ts'
 import { openTerminal } from '../../src/cli/repl.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -20,28 +19,6 @@ beforeAll(async () => {
 afterAll(() => cluster[Symbol.asyncDispose]())
 
 describe('the REPL on a terminal', () => {
-  it('prints an event above the line that is being typed, and shows no prompt while it evaluates', async () => {
-    vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
-    const [input, output] = [new PassThrough(), new PassThrough()]
-    const server = await openTerminal(node, { input, output, terminal: true })
-    // Without a size, Node.js 26 reads only the first buffered chunk.
-    const drain = (): string => String(output.read(output.readableLength))
-    const printEvent = (): string => {
-      drain()
-      abovePrompt(() => output.write('+ other\n'))
-      return drain()
-    }
-
-    server.write('await new Promise(() => {})')
-    const [before, after] = printEvent().split('+ other\n')
-    expect(before).toContain('\u001b[0J')
-    expect(after).toContain('app@127.0.0.1> await new Promise(() => {})')
-    server.write('\n')
-    expect(printEvent()).toBe('+ other\n')
-    server.close()
-    vi.unstubAllEnvs()
-  })
-
   it('completes with Tab, and supports await', async () => {
     vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
     const [input, output] = [new PassThrough(), new PassThrough()]

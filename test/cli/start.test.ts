@@ -216,20 +216,6 @@ describe('tsunagi start --repl', () => {
     expect(output.at(-1)).toBe('2')
     expect(code).toBe(1)
   })
-
-  it('clears the prompt of a terminal before it prints an event', async () => {
-    const place = await newPlace()
-    const asTerminal = '--import=data:text/javascript,process.stdin.isTTY=process.stdout.isTTY=true'
-    const env = { NODE_OPTIONS: asTerminal, TERM: 'xterm', TSUNAGI_REPL_HISTORY: '' }
-    await using repl = launch(['start', '--name', 'r@127.0.0.1', '--repl'], { ...place, env })
-    repl.writeLine('6 * 7')
-    await repl.waitForOutput(/42/)
-
-    await using _peer = launch(['start', '--name', 'p@127.0.0.1', '--connect', 'r@127.0.0.1'], place)
-    await repl.waitForOutput(/\+ p@127/)
-    const eraseDown = '\u001b[0J'
-    expect(repl.output.join('\n')).toContain(`${eraseDown}+ p@127`)
-  })
 })
 
 describeTools('tsunagi epmd', ['epmd'], () => {
