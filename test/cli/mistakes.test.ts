@@ -35,7 +35,7 @@ function mistakesOf(path: string, command: Command): readonly Mistake[] {
     {
       title: 'an unknown option',
       args: [...whole, '--nonsense'],
-      says: /unknown option '--nonsense'(: expected one of --|; did you mean --)/,
+      says: /unknown option '--nonsense'(; did you mean --|$)/,
     },
     { title: 'an option misspelt', args: [...whole, '--jsno'], says: /unknown option '--jsno'; did you mean --json\?/ },
   ]
@@ -52,7 +52,7 @@ function mistakesOf(path: string, command: Command): readonly Mistake[] {
       found.push({
         title: `no ${argument.name()}`,
         args: [...words, ...before],
-        says: /missing required argument '.+': expected \S+/,
+        says: /missing required argument '.+'$/,
       })
     }
     const wrong = (value: string, says: RegExp): void => {
@@ -81,7 +81,7 @@ function wrongValues(option: Option, whole: readonly string[]): readonly Mistake
     found.push({
       title: `${long} without a value`,
       args: [...whole, long as string],
-      says: /argument missing: expected \S+/,
+      says: /argument missing$/,
     })
   if (argChoices !== undefined) value('nonsense', /Allowed choices are /)
   else if (parseArg !== undefined && /<(ms|port|n)>/.test(flags)) {
@@ -97,7 +97,7 @@ const leaves = program.commands.flatMap((command): readonly [string, Command][] 
     : command.commands.map((inner) => [`${command.name()} ${inner.name()}`, inner]),
 )
 
-describe('invalid usage is explained in one line with the expected value, and exit code 2:', () => {
+describe('invalid usage is explained in one line, with exit code 2:', () => {
   it.each(leaves)('%s', async (path, command) => {
     const mistakes = mistakesOf(path, command)
     expect(mistakes.length).toBeGreaterThan(3)
@@ -121,7 +121,7 @@ describe('invalid usage is explained in one line with the expected value, and ex
   })
 
   it('an unknown command', async () => {
-    expect((await runHere(['frobnicate'])).error).toMatch(/unknown command 'frobnicate': expected one of start, epmd, /)
+    expect((await runHere(['frobnicate'])).error).toMatch(/unknown command 'frobnicate'\n {2}See: tsunagi --help/)
   })
 
   it('an argument that is not one of the choices', async () => {
