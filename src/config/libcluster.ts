@@ -26,12 +26,6 @@ function toTopology(topology: Setting): LibclusterTopology {
   }
 
   const name = isAtom(strategy.term) ? strategy.term.name : ''
-  const reason = unsupported[name]
-  if (reason !== undefined) {
-    const problem = `${name} is not supported: ${reason}. You can also write your own strategy with custom()`
-    throw strategy.refused(problem, strategy.term)
-  }
-
   const translate = translations[name]
   if (translate === undefined) throw strategy.invalid(`one of ${Object.keys(translations).join(', ')}`)
 
@@ -86,12 +80,6 @@ export const translations: Readonly<Record<string, Translation>> = {
     return polled(config, dnsSrv({ query, basename }))
   },
   'Elixir.LibclusterPostgres.Strategy': (config) => ({ strategy: postgres(postgresOptions(config)) }),
-}
-
-/** libcluster strategies that have no equivalent, with the reason. */
-export const unsupported: Readonly<Record<string, string>> = {
-  'Elixir.Cluster.Strategy.Rancher':
-    "it needs the metadata service of Rancher 1, which no longer exists. For Rancher 2, use 'Elixir.Cluster.Strategy.Kubernetes'",
 }
 
 function dnsOptions(config: Settings, queryKey: string, basenameKey: string) {

@@ -203,7 +203,7 @@ describe('libcluster topologies in a sys.config', () => {
     [
       "{strategy, 'Elixir.Cluster.Strategy.Rancher'}",
       'libcluster.topologies.app.strategy',
-      'metadata service of Rancher',
+      'Cluster.Strategy.Kubernetes',
     ],
     ["{strategy, 'Elixir.My.Strategy'}", 'libcluster.topologies.app.strategy', 'Cluster.Strategy.LocalEpmd'],
     [
