@@ -17,7 +17,6 @@ import {
 } from '../cluster/index.ts'
 import type { StartOptions } from '../start/start-options.ts'
 import { ConfigError, withSource } from './config-error.ts'
-import { jsonError } from './json-error.ts'
 import { conversionCommand } from './sys-config.ts'
 
 /** In order of precedence. */
@@ -100,6 +99,19 @@ async function readJson(path: string): Promise<unknown> {
     // The original error is not the cause, because its message may quote a secret.
     throw new ConfigError(path, jsonError(text, error as SyntaxError))
   }
+}
+
+/**
+ * Describes a `JSON.parse` error, with its line and column if the engine gives a position. The engine's own message
+ * often quotes the text instead, which may be a secret.
+ */
+export function jsonError(text: string, { message }: SyntaxError): string {
+  const what = message.split(/^"|,? (?:\.\.\.)?"| in JSON| at position/)[0] || 'invalid JSON'
+  const offset = /at position (\d+)/.exec(message)?.[1]
+  if (offset === undefined) return what
+
+  const before = text.slice(0, Number(offset)).split('\n')
+  return `${what} (line ${before.length}, column ${(before.at(-1)?.length ?? 0) + 1})`
 }
 
 /** The strategies that a file can refer to by name. Each factory takes one argument. */

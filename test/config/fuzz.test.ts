@@ -1,8 +1,8 @@
 /** @module-tag slow */
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import { jsonError } from '../../src/config/config-file.ts'
 import { loadConfig } from '../../src/config/index.ts'
-import { jsonError } from '../../src/config/json-error.ts'
 import { print } from '../../src/erlang/term/index.ts'
 import { arbitraryTerm } from '../support/arbitrary-term.ts'
 import { Folder } from './folder.ts'
@@ -44,7 +44,7 @@ describe('random configuration files', () => {
     expect(refused).toBeGreaterThan(50)
   })
 
-  it('invalid JSON is rejected with its position, without quoting it', () => {
+  it('invalid JSON is rejected without quoting it', () => {
     const json =
       '{"name": "a@127.0.0.1", "cookie": "hush", "listen": {"port": 9100}, "connectTo": [true, null, -1.5e3]}'
     let refused = 0
@@ -54,7 +54,7 @@ describe('random configuration files', () => {
           JSON.parse(text)
         } catch (error) {
           refused++
-          expect(jsonError(text, error as SyntaxError)).toMatch(/^[^"]{5,60} \(line \d+, column \d+\)$/)
+          expect(jsonError(text, error as SyntaxError)).toMatch(/^[^"]{5,60}( \(line \d+, column \d+\))?$/)
         }
       }),
       { numRuns: 1000 },

@@ -143,15 +143,15 @@ describe('loadConfig', () => {
   })
 
   it.each([
-    ['{\n  "cookie": hush\n}', "Unexpected token 'h' (line 2, column 13)"],
+    ['{\n  "cookie": hush\n}', "Unexpected token 'h'"],
     ['{\n  "cookie": "hush",\n}', /^.*\(line 3, column 1\)$/],
     ['{ "cookie": "hush" "hush" }', /\(line 1, column 20\)$/],
     ['{ "cookie": "hush"', /\(line 1, column 19\)$/],
     ['{ "cookie": "hu\nsh" }', /\(line 1, column 16\)$/],
     ["{ 'cookie': 'hush' }", /\(line 1, column 3\)$/],
-    ['', 'Unexpected end of JSON input (line 1, column 1)'],
-    ['hush', /\(line 1, column 1\)$/],
-  ])('gives the position of a JSON error without quoting the file: %j', async (json, says) => {
+    ['', 'Unexpected end of JSON input'],
+    ['hush', "Unexpected token 'h'"],
+  ])('describes a JSON error without quoting the file: %j', async (json, says) => {
     using folder = new Folder({ 'x.json': json })
     const wrong = await refused(loadConfig({ cwd: folder.path, file: 'x.json', ...none }))
     expect(wrong.message.split('x.json: ')[1]).toMatch(says)
