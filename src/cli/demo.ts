@@ -2,14 +2,12 @@ import { spawn } from 'node:child_process'
 import { randomInt } from 'node:crypto'
 import { createServer } from 'node:net'
 import { systemClock } from '../base/clock.ts'
-import { abortable } from '../base/wait.ts'
 import { randomCookie } from '../erlang/peers/access.ts'
 import type { DEMOS } from './choices.ts'
-import { ClusterDemo, runStoreDemo, temperatures } from './demo/demos.ts'
-import type { MemberProcess } from './demo/member-process.ts'
+import { ClusterDemo, runStoreDemo } from './demo/demos.ts'
 import { type DemoOutput, DemoRunner, jsonOutput, textOutput } from './demo/runner.ts'
 import type { OutputOptions } from './output.ts'
-import { onInterrupt, pause } from './wait.ts'
+import { aborted, onInterrupt, pause } from './wait.ts'
 
 /** The exit code that shells report for a program terminated by SIGINT. */
 const EXIT_INTERRUPTED = 130
@@ -25,8 +23,7 @@ interface DemoOptions extends OutputOptions {
 /** Implements `tsunagi demo`. */
 export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): Promise<void> {
   const interrupt = onInterrupt()
-  const ending = new AbortController()
-  const signal = AbortSignal.any([interrupt.signal, ending.signal])
+  const { signal } = interrupt
   const output = options.json === true ? jsonOutput() : textOutput()
 
   // With its own EPMD port, the demo does not interfere with other nodes on this machine.
@@ -52,13 +49,11 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
     if (options.once === true) return
 
     output.note(`The cluster runs until Ctrl-C. Kill a node yourself: kill -9 ${members.at(-1)?.pid}`)
-    await keepRunning(runner, cluster, members)
+    await aborted(signal)
   } catch (error) {
     if (!signal.aborted) throw error
     if (!isFinished) process.exitCode = EXIT_INTERRUPTED
   } finally {
-    // After a failure, the nodes that are killed below must not be restarted.
-    ending.abort()
     // Keep handling Ctrl-C until all child processes have exited.
     await runner.close()
     interrupt.release()
@@ -71,46 +66,6 @@ async function show(url: string, output: DemoOutput, { open, once }: DemoOptions
   if (!open || once === true || !hasDisplay()) return
   // Gives the user time to find the new window.
   if (await openBrowser(url)) await pause(3000, signal)
-}
-
-/** Refresh interval of the status line. */
-const STATUS_INTERVAL_MS = 1000
-
-/** Delay before restarting a killed node, long enough for the user to see that it is missing. */
-const RESTART_DELAY_MS = 3000
-
-/** Shows the temperatures and restarts nodes that terminate, until the signal aborts. @throws the signal's reason */
-async function keepRunning(
-  runner: DemoRunner,
-  cluster: ClusterDemo,
-  members: readonly MemberProcess[],
-): Promise<never> {
-  const { output, options } = runner
-  const { signal } = options
-  const running = new Map(members.map((member) => [member.name, member]))
-
-  const supervise = async (first: MemberProcess): Promise<never> => {
-    for (let member = first; ; ) {
-      await abortable(member.exited, signal)
-      runner.remove(member)
-      output.note(`${member.name} has terminated (${member.end}), and restarts in ${RESTART_DELAY_MS / 1000} s`)
-      await pause(RESTART_DELAY_MS, signal)
-      member = await cluster.start(member.name)
-      running.set(member.name, member)
-      await cluster.join(member)
-      output.node(member.name, `connected to ${[...member.connected].join(', ')}`)
-    }
-  }
-
-  const showStatus = async (): Promise<never> => {
-    for (;;) {
-      const [first] = running.values()
-      if (first !== undefined) output.status(`${temperatures(first)}   (press Ctrl-C to stop)`)
-      await pause(STATUS_INTERVAL_MS, signal)
-    }
-  }
-
-  return await Promise.race([showStatus(), ...members.map(supervise)])
 }
 
 /** Commands that open a URL in the default browser. */

@@ -17,6 +17,7 @@ export class DemoProcess {
   /** Notified of every state change that {@link wait} may be waiting for. */
   protected readonly changes = new Callbacks<[]>()
   readonly #signal: AbortSignal
+  /** Such as `signal SIGKILL`. Undefined while the process is running. */
   #exitReason: string | undefined
 
   /** @param signal aborts all pending waits on this process */
@@ -45,11 +46,6 @@ export class DemoProcess {
 
   get pid(): number | undefined {
     return this.child.pid
-  }
-
-  /** The exit reason, such as `signal SIGKILL`. Undefined while the process is running. */
-  get end(): string | undefined {
-    return this.#exitReason
   }
 
   /** Kills the process with SIGKILL, and waits for it to exit. */

@@ -32,8 +32,8 @@ export class ClusterDemo {
       'Barnacle',
     )
     // Start haru first, so that it serves EPMD.
-    const haru = await this.start(HARU)
-    const [natsu, aki] = await Promise.all([this.start(NATSU), this.start(AKI)])
+    const haru = await this.#start(HARU)
+    const [natsu, aki] = await Promise.all([this.#start(NATSU), this.#start(AKI)])
     const members = [haru, natsu, aki]
     await runner.waitForMesh(members)
     const { url } = await natsu.started()
@@ -57,14 +57,8 @@ export class ClusterDemo {
     return [restarted, natsu, aki]
   }
 
-  start(name: string): Promise<MemberProcess> {
+  #start(name: string): Promise<MemberProcess> {
     return this.#runner.start(name, name === NATSU ? this.#dashboardPort : undefined)
-  }
-
-  /** Rejoins a restarted node to the shop, the store and the pub/sub. */
-  async join(member: MemberProcess): Promise<void> {
-    await member.ask('openShop')
-    await Promise.all([member.ask('openStore', SEASONS), member.exchangeTemperatures(SEASONS)])
   }
 
   async #shop(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
@@ -107,7 +101,7 @@ export class ClusterDemo {
     await this.#runner.step('kill', `haru is killed: kill -9 ${haru.pid}`, [
       'Its EPMD is gone, too. Another node takes over.',
     ])
-    await this.#runner.kill(haru)
+    await haru.kill()
 
     for (const member of [natsu, aki]) output.node(member.name, `nodedown ${HARU} (${await member.waitForLoss(HARU)})`)
     output.node(natsu.name, `still connected to ${[...natsu.connected].join(', ')}`)
@@ -122,9 +116,10 @@ export class ClusterDemo {
       'gen_cluster',
     )
 
-    const restarted = await this.start(HARU)
+    const restarted = await this.#start(HARU)
     await this.#runner.waitForMesh([restarted, natsu, aki])
-    await this.join(restarted)
+    await restarted.ask('openShop')
+    await Promise.all([restarted.ask('openStore', SEASONS), restarted.exchangeTemperatures(SEASONS)])
 
     const value = await restarted.ask('waitForValue', 'forecast')
     output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
@@ -168,7 +163,7 @@ async function runSum({ output }: DemoRunner, member: MemberProcess, a: number, 
 }
 
 /** The last temperatures that a node has received: `haru 21.4 °C, natsu 19.8 °C`. */
-export function temperatures(member: MemberProcess): string {
+function temperatures(member: MemberProcess): string {
   const sorted = [...member.temperatures].sort(([a], [b]) => SEASONS.indexOf(a) - SEASONS.indexOf(b))
   return sorted.map(([node, celsius]) => `${node.split('@')[0]} ${celsius.toFixed(1)} °C`).join(', ')
 }
@@ -229,7 +224,7 @@ export async function runStoreDemo(runner: DemoRunner): Promise<void> {
   await runner.step('kill', 'app1 is killed with SIGKILL', [
     'No other node takes over, because app1 is configured as the only loader.',
   ])
-  await runner.kill(app1)
+  await app1.kill()
   await Promise.all([app2, app3, app4].map((it) => it.waitForLoss(APP1)))
   await get(app2, false)
   const refusal = await app3.ask('put', 'more', '1').catch((error: Error) => error.message)

@@ -1,4 +1,4 @@
-import { paintFor, truncateToWidth } from '../output.ts'
+import { paintFor } from '../output.ts'
 import { pause } from '../wait.ts'
 import type { DemoProcess } from './demo-process.ts'
 import { MemberProcess } from './member-process.ts'
@@ -52,18 +52,9 @@ export class DemoRunner {
     )
   }
 
-  async kill(process: DemoProcess): Promise<void> {
-    this.remove(process)
-    await process.kill()
-  }
-
   /** Registers a process to be killed when the demo exits. */
   add(process: DemoProcess): void {
     this.#running.add(process)
-  }
-
-  remove(process: DemoProcess): void {
-    this.#running.delete(process)
   }
 
   /** Kills all remaining processes, and waits for them to terminate. */
@@ -79,18 +70,12 @@ export interface DemoOutput {
   /** Reports what a node did. */
   node(name: string, text: string): void
   note(text: string): void
-  /** Replaces the status line. Terminals only. */
-  status(text: string): void
 }
 
 export function textOutput(): DemoOutput {
   const paint = paintFor(process.stdout)
   let steps = 0
-  let hasStatus = false
-  const print = (text: string): void => {
-    process.stdout.write(`${hasStatus ? '\r\u001b[K' : ''}${text}\n`)
-    hasStatus = false
-  }
+  const print = (text: string): void => void process.stdout.write(`${text}\n`)
   return {
     slow: process.stdout.isTTY === true,
     step(_name, title, lines, library) {
@@ -101,11 +86,6 @@ export function textOutput(): DemoOutput {
       print(`   ${paint.green('✓')} ${paint.cyan((name.split('@')[0] ?? name).padEnd(5))}  ${text}`)
     },
     note: (text) => print(`\n${text}`),
-    status(text) {
-      if (process.stdout.isTTY !== true) return
-      process.stdout.write(`\r\u001b[K   ${truncateToWidth(text, (process.stdout.columns ?? 80) - 4)}`)
-      hasStatus = true
-    },
   }
 }
 
@@ -120,6 +100,5 @@ export function jsonOutput(): DemoOutput {
     },
     node: (node, text) => print({ step: current, node, text }),
     note: (text) => print({ note: text }),
-    status() {},
   }
 }

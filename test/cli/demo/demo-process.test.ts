@@ -12,6 +12,10 @@ class Script extends DemoProcess {
     onTestFinished(() => this.kill())
   }
 
+  get signalCode(): string | null {
+    return this.child.signalCode
+  }
+
   prints(text: string): Promise<true> {
     return this.wait(text, () => this.output.includes(text) || undefined)
   }
@@ -21,7 +25,7 @@ it('waits for output, and still finds it after the process has exited', async ()
   const script = new Script('console.log("ready")')
   await script.prints('ready')
   await script.exited
-  expect([await script.prints('ready'), script.end]).toEqual([true, 'exit code 0'])
+  expect(await script.prints('ready')).toBe(true)
 })
 
 it('reports the exit code and the output of a process that exits too early', async () => {
@@ -43,5 +47,5 @@ it('stops waiting when the demo is interrupted, and kills the remaining processe
   controller.abort(new Error('interrupted'))
   await expect(waiting).rejects.toThrow('interrupted')
   await runner.close()
-  expect(scripts.map(({ end }) => end)).toEqual(['signal SIGKILL', 'signal SIGKILL'])
+  expect(scripts.map(({ signalCode }) => signalCode)).toEqual(['SIGKILL', 'SIGKILL'])
 })

@@ -72,7 +72,7 @@ describe('tsunagi demo', () => {
     expect(pidsIn(text).filter(isAlive)).toEqual([])
   })
 
-  it('serves the dashboard, restarts killed nodes, and runs until it is interrupted', {
+  it('serves the dashboard, outlives a killed node, and runs until it is interrupted', {
     timeout: 180_000,
   }, async () => {
     // The default port is in use, by this test or by another demo.
@@ -85,12 +85,13 @@ describe('tsunagi demo', () => {
       timeout: 150_000,
     })
     const headers = { authorization: `Bearer ${new URL(url).searchParams.get('token')}` }
-    const { nodes } = (await (await fetch(new URL('api/nodes', url), { headers })).json()) as NodesView
-    expect(nodes.map(({ name }) => name)).toEqual(expect.arrayContaining(['aki', 'haru', 'natsu'].map(full)))
-    const from = demo.output.length
-    process.kill(pidsIn(demo.output.join('\n'))[2] as number, 'SIGKILL')
-    await demo.waitForOutput(/ has terminated \(signal SIGKILL\), and restarts in 3 s$/, { from, ...longWait })
-    await demo.waitForOutput(/connected to .*@127\.0\.0\.1/, { from, ...longWait })
+    const connected = async (): Promise<string[]> => {
+      const { nodes } = (await (await fetch(new URL('api/nodes', url), { headers })).json()) as NodesView
+      return nodes.flatMap(({ name, state }) => (state === 'self' || state === 'connected' ? name : []))
+    }
+    expect(await connected()).toEqual(expect.arrayContaining(['aki', 'haru', 'natsu'].map(full)))
+    process.kill(pidsIn(demo.output.find((line) => /aki +process/.test(line)) ?? '')[0] as number, 'SIGKILL')
+    await expect.poll(connected, longWait).not.toContain(full('aki'))
     demo.kill('SIGINT')
     expect((await demo.exited).code).toBe(0)
     expect(pidsIn(demo.output.join('\n')).filter(isAlive)).toEqual([])
