@@ -47,8 +47,7 @@ export class ClusterDemo {
       ["node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))"],
       'KantanCluster',
     )
-    await Promise.all(members.map((it) => it.exchangeTemperatures(SEASONS)))
-    for (const member of members) runner.output.node(member.name, temperatures(member))
+    await Promise.all(members.map(async (it) => runner.output.node(it.name, await it.ask('exchangeTemperatures', SEASONS))))
 
     await this.#share(haru, natsu, aki)
 
@@ -103,8 +102,10 @@ export class ClusterDemo {
     ])
     await haru.kill()
 
-    for (const member of [natsu, aki]) output.node(member.name, `nodedown ${HARU} (${await member.waitForLoss(HARU)})`)
-    output.node(natsu.name, `still connected to ${[...natsu.connected].join(', ')}`)
+    for (const member of [natsu, aki]) {
+      output.node(member.name, `nodedown ${HARU} (${await member.ask('waitForLoss', HARU)})`)
+    }
+    output.node(natsu.name, `still connected to ${(await natsu.ask('peers')).join(', ')}`)
 
     await this.#runner.step('failover', 'The actor continues on another host, with its state')
     await this.#addToCart(aki, ['tea', 'rice', 'miso'])
@@ -119,7 +120,7 @@ export class ClusterDemo {
     const restarted = await this.#start(HARU)
     await this.#runner.waitForMesh([restarted, natsu, aki])
     await restarted.ask('openShop')
-    await Promise.all([restarted.ask('openStore', SEASONS), restarted.exchangeTemperatures(SEASONS)])
+    await Promise.all([restarted.ask('openStore', SEASONS), restarted.ask('exchangeTemperatures', SEASONS)])
 
     const value = await restarted.ask('waitForValue', 'forecast')
     output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
@@ -137,7 +138,7 @@ export class ClusterDemo {
     const fuyu = await BeamNode.start({ ...options, name: FUYU, counter: NATSU }, (node) => this.#runner.add(node))
     if (fuyu === undefined) return output.node(FUYU, 'skipped: neither `elixir` nor `erl` is installed')
     output.node(FUYU, `${fuyu.language} without any libraries: ${fuyu.call} -> ${await fuyu.printed('called')}`)
-    await natsu.waitForNodes([FUYU])
+    await natsu.ask('waitForNodes', [FUYU])
     output.node(NATSU, `connected to ${FUYU}`)
   }
 
@@ -160,12 +161,6 @@ async function runSum({ output }: DemoRunner, member: MemberProcess, a: number, 
   const value = await member.ask('sum', a, b)
   if (value !== a + b) throw new Error(`sum on ${member.name}: expected ${a + b}, got ${value}`)
   output.node(member.name, `run('sum', [${a}, ${b}]) -> ${value}`)
-}
-
-/** The last temperatures that a node has received: `haru 21.4 °C, natsu 19.8 °C`. */
-function temperatures(member: MemberProcess): string {
-  const sorted = [...member.temperatures].sort(([a], [b]) => SEASONS.indexOf(a) - SEASONS.indexOf(b))
-  return sorted.map(([node, celsius]) => `${node.split('@')[0]} ${celsius.toFixed(1)} °C`).join(', ')
 }
 
 /** Converts `<<"sunny">>` to `'sunny'`. */
@@ -225,7 +220,7 @@ export async function runStoreDemo(runner: DemoRunner): Promise<void> {
     'No other node takes over, because app1 is configured as the only loader.',
   ])
   await app1.kill()
-  await Promise.all([app2, app3, app4].map((it) => it.waitForLoss(APP1)))
+  await Promise.all([app2, app3, app4].map((it) => it.ask('waitForLoss', APP1)))
   await get(app2, false)
   const refusal = await app3.ask('put', 'more', '1').catch((error: Error) => error.message)
   if (typeof refusal !== 'string') throw new Error('a write succeeded without the loader')

@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { localEpmd } from '../../cluster/strategies/epmd.ts'
@@ -8,13 +9,19 @@ import type { TsunagiNode } from '../../start/tsunagi-node.ts'
 import { TsunagiNodeImpl } from '../../start/tsunagi-node-impl.ts'
 import { describeFailure } from '../failure.ts'
 
-/** A message from a node of the demo. */
-export type MemberReport =
-  | { readonly type: 'started'; readonly port: number; readonly servesEpmd: boolean; readonly url: string | undefined }
-  | { readonly type: 'nodeup'; readonly node: string }
-  | { readonly type: 'nodedown'; readonly node: string; readonly reason: string }
-  | { readonly type: 'temperature'; readonly node: string; readonly celsius: number }
-  | { readonly type: 'reply'; readonly id: number; readonly result?: unknown; readonly error?: string }
+/** The only message from a node of the demo. Commands are numbered from 1, and 0 stands for the node's start. */
+export interface MemberReply {
+  readonly id: number
+  readonly result?: unknown
+  readonly error?: string
+}
+
+export interface MemberInfo {
+  readonly port: number
+  readonly servesEpmd: boolean
+  /** The dashboard's URL, with its token. */
+  readonly url: string | undefined
+}
 
 export type MemberCommands = ReturnType<typeof createCommands>
 
@@ -43,8 +50,6 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
     stores: 'memory:',
     ...(dashboardPort !== undefined && { dashboard: { port: Number(dashboardPort), actions: true, token } }),
   })
-  node.on('nodeup', (other) => send({ type: 'nodeup', node: other }))
-  node.on('nodedown', (other, { reason }) => send({ type: 'nodedown', node: other, reason }))
 
   let total = 0
   const handleCall = (request: Term): Term => {
@@ -58,45 +63,44 @@ export async function runMember([name = '', epmdPort = '', dashboardPort]: reado
     'message',
     async ({ id, command, args }: { id: number; command: keyof MemberCommands; args: unknown[] }) => {
       try {
-        send({ type: 'reply', id, result: await Reflect.apply(commands[command], undefined, args) })
+        send({ id, result: await Reflect.apply(commands[command], undefined, args) })
       } catch (error) {
-        send({ type: 'reply', id, error: describeFailure(error).message })
+        send({ id, error: describeFailure(error).message })
       }
     },
   )
 
   const { dashboard, listening, servesEpmd } = node
   const url = dashboard && `${dashboard.url}?token=${token}`
-  send({ type: 'started', port: listening?.port ?? 0, servesEpmd, url })
-  for (const other of node.nodes()) send({ type: 'nodeup', node: other })
+  send({ id: 0, result: { port: listening?.port ?? 0, servesEpmd, url } satisfies MemberInfo })
 }
 
-function send(report: MemberReport): void {
-  if (process.connected) process.send?.(report)
+function send(reply: MemberReply): void {
+  if (process.connected) process.send?.(reply)
 }
 
 /** Interval between published temperature readings. */
 const TEMPERATURE_INTERVAL_MS = 500
 
-/** Publishes a slowly changing temperature, and reports the readings received from all nodes. */
-function exchangeTemperatures(node: TsunagiNode): void {
+/** Starts to publish a slowly changing temperature. Resolves with a reading from each of the named nodes, in order. */
+function exchangeTemperatures(node: TsunagiNode, names: readonly string[]): Promise<string> {
   const pubsub = node.pubsub('Demo.PubSub')
-  pubsub.subscribe('temperatures', {
-    onMessage(message, { node: from }) {
-      if (from === undefined || !isTuple(message) || typeof message[1] !== 'number') return
-      send({ type: 'temperature', node: from, celsius: message[1] })
-    },
-  })
-
   let celsius = 18 + Math.random() * 6
-  const publish = (): void => {
-    if (node.closed) return
+  every(TEMPERATURE_INTERVAL_MS, systemClock, () => {
     celsius = Math.min(30, Math.max(10, celsius + Math.random() - 0.5))
     pubsub.broadcast('temperatures', tuple(atom('temperature'), Math.round(celsius * 10) / 10))
-    systemClock.after(TEMPERATURE_INTERVAL_MS, publish)
-  }
+  })
 
-  publish()
+  const readings = new Map<string, string>()
+  return new Promise((resolve) => {
+    pubsub.subscribe('temperatures', {
+      onMessage(message, { node: from }) {
+        if (from === undefined || !isTuple(message) || typeof message[1] !== 'number') return
+        readings.set(from, `${from.split('@')[0]} ${message[1].toFixed(1)} °C`)
+        if (names.every((name) => readings.has(name))) resolve(names.map((name) => readings.get(name)).join(', '))
+      },
+    })
+  })
 }
 
 /** Longer than the demo's `STEP_TIMEOUT_MS`, so that the demo reports the timeout first. */
@@ -129,11 +133,23 @@ async function openShop(node: TsunagiNode): Promise<void> {
 
 /** What the demo can ask of a node. Terms are strings in Erlang syntax. */
 function createCommands(node: TsunagiNode) {
+  const downReasons = new Map<string, string>()
+  node.on('nodedown', (name, { reason }) => downReasons.set(name, reason))
+
   return {
+    peers: () => node.nodes(),
+    async waitForNodes(names: readonly string[]) {
+      while (!names.every((name) => node.nodes().includes(name))) await once(node, 'nodeup')
+    },
+    /** Resolves with the reason. */
+    async waitForLoss(name: string) {
+      while (!downReasons.has(name)) await once(node, 'nodedown')
+      return downReasons.get(name)
+    },
     openShop: () => openShop(node),
     quote: () => node.proxy<Pricing>('pricing', wait).quote('tea', 2),
     addToCart: (item: string) => node.actor<Cart>('Cart', 'ada', wait).add(item),
-    exchangeTemperatures: () => exchangeTemperatures(node),
+    exchangeTemperatures: (names: readonly string[]) => exchangeTemperatures(node, names),
     async openStore(nodes: readonly string[], options: { readonly loader?: string } = {}) {
       const store = node.store({ ...options, functions: { from: nodes } })
       // The BEAM node may be connected too, but it has no store.

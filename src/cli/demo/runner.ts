@@ -46,7 +46,7 @@ export class DemoRunner {
     await Promise.all(
       members.map(async (member) => {
         const others = members.map(({ name }) => name).filter((name) => name !== member.name)
-        await member.waitForNodes(others)
+        await member.ask('waitForNodes', others)
         this.output.node(member.name, `connected to ${others.join(', ')}`)
       }),
     )
