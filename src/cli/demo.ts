@@ -5,7 +5,7 @@ import { systemClock } from '../base/clock.ts'
 import { randomCookie } from '../erlang/peers/access.ts'
 import type { DEMOS } from './choices.ts'
 import { ClusterDemo, runStoreDemo } from './demo/demos.ts'
-import { type DemoOutput, DemoRunner, jsonOutput, textOutput } from './demo/runner.ts'
+import { DemoRunner } from './demo/runner.ts'
 import type { OutputOptions } from './output.ts'
 import { aborted, onInterrupt, pause } from './wait.ts'
 
@@ -24,14 +24,13 @@ interface DemoOptions extends OutputOptions {
 export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): Promise<void> {
   const interrupt = onInterrupt()
   const { signal } = interrupt
-  const output = options.json === true ? jsonOutput() : textOutput()
 
   // With its own EPMD port, the demo does not interfere with other nodes on this machine.
-  const runner = new DemoRunner(output, { cookie: randomCookie(), epmdPort: await freePort(), signal })
+  const runner = new DemoRunner(options, { cookie: randomCookie(), epmdPort: await freePort(), signal })
   const startedAt = systemClock.now()
   const finish = (): void => {
     const seconds = ((systemClock.now() - startedAt) / 1000).toFixed(1)
-    output.note(`Finished in ${seconds} s. To start your own node, see: tsunagi start --help`)
+    runner.note(`Finished in ${seconds} s. To start your own node, see: tsunagi start --help`)
   }
 
   let isFinished = false
@@ -42,13 +41,13 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
       return
     }
 
-    const cluster = new ClusterDemo(runner, await freePort(DASHBOARD_PORT), (url) => show(url, output, options, signal))
+    const cluster = new ClusterDemo(runner, await freePort(DASHBOARD_PORT), (url) => show(url, runner, options))
     const members = await cluster.run()
     isFinished = true
     finish()
     if (options.once === true) return
 
-    output.note(`The cluster runs until Ctrl-C. Kill a node yourself: kill -9 ${members.at(-1)?.pid}`)
+    runner.note(`The cluster runs until Ctrl-C. Kill a node yourself: kill -9 ${members.at(-1)?.pid}`)
     await aborted(signal)
   } catch (error) {
     if (!signal.aborted) throw error
@@ -61,11 +60,11 @@ export async function demo(what: (typeof DEMOS)[number], options: DemoOptions): 
 }
 
 /** Prints the dashboard URL, and opens it in a browser if a display is available. */
-async function show(url: string, output: DemoOutput, { open, once }: DemoOptions, signal: AbortSignal): Promise<void> {
-  output.note(`Watch the cluster in the dashboard: ${url}`)
+async function show(url: string, runner: DemoRunner, { open, once }: DemoOptions): Promise<void> {
+  runner.note(`Watch the cluster in the dashboard: ${url}`)
   if (!open || once === true || !hasDisplay()) return
   // Gives the user time to find the new window.
-  if (await openBrowser(url)) await pause(3000, signal)
+  if (await openBrowser(url)) await pause(3000, runner.options.signal)
 }
 
 /** Commands that open a URL in the default browser. */

@@ -47,7 +47,7 @@ export class ClusterDemo {
       ["node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))"],
       'KantanCluster',
     )
-    await Promise.all(members.map(async (it) => runner.output.node(it.name, await it.ask('exchangeTemperatures', SEASONS))))
+    await Promise.all(members.map(async (it) => runner.tell(it.name, await it.ask('exchangeTemperatures', SEASONS))))
 
     await this.#share(haru, natsu, aki)
 
@@ -67,7 +67,7 @@ export class ClusterDemo {
     // For now, haru is the only host. That puts the actor on the node that will be killed.
     await haru.ask('openShop')
     for (const member of [natsu, aki]) {
-      this.#runner.output.node(member.name, `quote('tea', 2) -> '${await member.ask('quote')}'`)
+      this.#runner.tell(member.name, `quote('tea', 2) -> '${await member.ask('quote')}'`)
     }
 
     await this.#runner.step('actor', 'An actor is one object per id, which any node can call', [
@@ -79,8 +79,8 @@ export class ClusterDemo {
   }
 
   async #share(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
-    const { output } = this.#runner
-    await this.#runner.step(
+    const runner = this.#runner
+    await runner.step(
       'store',
       'The nodes share values: a missing one is computed once',
       ["store.get('forecast', () => 'sunny')", DEFINE_SUM],
@@ -89,28 +89,28 @@ export class ClusterDemo {
     await Promise.all([haru, natsu, aki].map((it) => it.ask('openStore', SEASONS)))
     for (const member of [haru, natsu, aki]) {
       const { isNew, value } = await member.ask('get', 'forecast', '<<"sunny">>')
-      output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
+      runner.tell(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
     }
-    await defineSum(this.#runner, haru)
-    for (const member of [natsu, aki]) await runSum(this.#runner, member, 1, 4)
+    await defineSum(runner, haru)
+    for (const member of [natsu, aki]) await runSum(runner, member, 1, 4)
   }
 
   async #recover(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<MemberProcess> {
-    const { output } = this.#runner
-    await this.#runner.step('kill', `haru is killed: kill -9 ${haru.pid}`, [
+    const runner = this.#runner
+    await runner.step('kill', `haru is killed: kill -9 ${haru.pid}`, [
       'Its EPMD is gone, too. Another node takes over.',
     ])
     await haru.kill()
 
     for (const member of [natsu, aki]) {
-      output.node(member.name, `nodedown ${HARU} (${await member.ask('waitForLoss', HARU)})`)
+      runner.tell(member.name, `nodedown ${HARU} (${await member.ask('waitForLoss', HARU)})`)
     }
-    output.node(natsu.name, `still connected to ${(await natsu.ask('peers')).join(', ')}`)
+    runner.tell(natsu.name, `still connected to ${(await natsu.ask('peers')).join(', ')}`)
 
-    await this.#runner.step('failover', 'The actor continues on another host, with its state')
+    await runner.step('failover', 'The actor continues on another host, with its state')
     await this.#addToCart(aki, ['tea', 'rice', 'miso'])
 
-    await this.#runner.step(
+    await runner.step(
       'heal',
       'haru is restarted',
       ['Discovery keeps running, so the cluster heals automatically.'],
@@ -118,28 +118,28 @@ export class ClusterDemo {
     )
 
     const restarted = await this.#start(HARU)
-    await this.#runner.waitForMesh([restarted, natsu, aki])
+    await runner.waitForMesh([restarted, natsu, aki])
     await restarted.ask('openShop')
     await Promise.all([restarted.ask('openStore', SEASONS), restarted.ask('exchangeTemperatures', SEASONS)])
 
     const value = await restarted.ask('waitForValue', 'forecast')
-    output.node(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
+    runner.tell(HARU, `get('forecast') -> ${unquote(value)}, from the other nodes`)
     return restarted
   }
 
   async #connectBeam(natsu: MemberProcess): Promise<void> {
-    const { options, output } = this.#runner
-    await this.#runner.step(
+    const runner = this.#runner
+    await runner.step(
       'beam',
       'An Elixir or Erlang node joins, and calls a GenServer on natsu',
       [],
       'interconnect_nodes',
     )
-    const fuyu = await BeamNode.start({ ...options, name: FUYU, counter: NATSU }, (node) => this.#runner.add(node))
-    if (fuyu === undefined) return output.node(FUYU, 'skipped: neither `elixir` nor `erl` is installed')
-    output.node(FUYU, `${fuyu.language} without any libraries: ${fuyu.call} -> ${await fuyu.printed('called')}`)
+    const fuyu = await BeamNode.start({ ...runner.options, name: FUYU, counter: NATSU }, (node) => runner.add(node))
+    if (fuyu === undefined) return runner.tell(FUYU, 'skipped: neither `elixir` nor `erl` is installed')
+    runner.tell(FUYU, `${fuyu.language} without any libraries: ${fuyu.call} -> ${await fuyu.printed('called')}`)
     await natsu.ask('waitForNodes', [FUYU])
-    output.node(NATSU, `connected to ${FUYU}`)
+    runner.tell(NATSU, `connected to ${FUYU}`)
   }
 
   /** Adds the last of `items`, and checks that the cart then has all of them. */
@@ -147,20 +147,20 @@ export class ClusterDemo {
     const item = items.at(-1) as string
     const cart = await caller.ask('addToCart', item)
     if (!cart.startsWith(`${items.join(', ')} at `)) throw new Error(`expected ${items} in the cart, got ${cart}`)
-    this.#runner.output.node(caller.name, `add('${item}') -> '${cart}'`)
+    this.#runner.tell(caller.name, `add('${item}') -> '${cart}'`)
   }
 }
 
-async function defineSum({ output }: DemoRunner, member: MemberProcess): Promise<void> {
+async function defineSum(runner: DemoRunner, member: MemberProcess): Promise<void> {
   await member.ask('defineSum')
-  output.node(member.name, "define('sum') -> ok")
+  runner.tell(member.name, "define('sum') -> ok")
 }
 
 /** Runs the stored function, and checks its result. */
-async function runSum({ output }: DemoRunner, member: MemberProcess, a: number, b: number): Promise<void> {
+async function runSum(runner: DemoRunner, member: MemberProcess, a: number, b: number): Promise<void> {
   const value = await member.ask('sum', a, b)
   if (value !== a + b) throw new Error(`sum on ${member.name}: expected ${a + b}, got ${value}`)
-  output.node(member.name, `run('sum', [${a}, ${b}]) -> ${value}`)
+  runner.tell(member.name, `run('sum', [${a}, ${b}]) -> ${value}`)
 }
 
 /** Converts `<<"sunny">>` to `'sunny'`. */
@@ -176,7 +176,6 @@ const APPS = [APP1, APP2, APP3, APP4]
 
 /** `tsunagi demo store`: a store with a fixed loader, which is killed and restarted. */
 export async function runStoreDemo(runner: DemoRunner): Promise<void> {
-  const { output } = runner
   const start = async (name: string): Promise<MemberProcess> => {
     const member = await runner.start(name)
     await member.ask('openStore', APPS, { loader: APP1 })
@@ -186,10 +185,10 @@ export async function runStoreDemo(runner: DemoRunner): Promise<void> {
     const { isNew, value } = await member.ask('get', 'hello', 'world')
     const text = `get('hello') -> ${value}${isNew ? ', computed here' : ''}`
     if (value !== 'world' || isNew !== mustCompute) throw new Error(`unexpected result on ${member.name}: ${text}`)
-    output.node(member.name, text)
+    runner.tell(member.name, text)
   }
   const peek = async (member: MemberProcess, key: string): Promise<void> => {
-    output.node(member.name, `peek('${key}') -> ${await member.ask('waitForValue', key)}`)
+    runner.tell(member.name, `peek('${key}') -> ${await member.ask('waitForValue', key)}`)
   }
 
   const loader = 'app1 is the loader: the primary that orders all writes.'
@@ -224,7 +223,7 @@ export async function runStoreDemo(runner: DemoRunner): Promise<void> {
   await get(app2, false)
   const refusal = await app3.ask('put', 'more', '1').catch((error: Error) => error.message)
   if (typeof refusal !== 'string') throw new Error('a write succeeded without the loader')
-  output.node(APP3, `put('more', 1) -> ${refusal.replace(/^.*?: /, '')}`)
+  runner.tell(APP3, `put('more', 1) -> ${refusal.replace(/^.*?: /, '')}`)
 
   await runner.step('heal', 'app1 is restarted', [
     'The demo keeps its stores in memory, so app1 gets the values from the other nodes.',
@@ -232,6 +231,6 @@ export async function runStoreDemo(runner: DemoRunner): Promise<void> {
   const restarted = await start(APP1)
   await peek(restarted, 'hello')
   await app3.ask('put', 'more', '1')
-  output.node(APP3, "put('more', 1) -> ok")
+  runner.tell(APP3, "put('more', 1) -> ok")
   await Promise.all([restarted, app2, app3, app4].map((it) => peek(it, 'more')))
 }

@@ -1,4 +1,4 @@
-import { paintFor } from '../output.ts'
+import { type OutputOptions, paintFor, report } from '../output.ts'
 import { pause } from '../wait.ts'
 import type { DemoProcess } from './demo-process.ts'
 import { MemberProcess } from './member-process.ts'
@@ -9,26 +9,45 @@ interface RunnerOptions {
   readonly signal: AbortSignal
 }
 
-/** Starts a demo's processes and kills them when the demo exits. */
+/** Narrates a demo, starts its processes, and kills them when it exits. */
 export class DemoRunner {
-  readonly output: DemoOutput
   readonly options: RunnerOptions
+  readonly #output: OutputOptions
+  readonly #paint = paintFor(process.stdout)
   readonly #running = new Set<DemoProcess>()
+  /** The names of the steps so far. */
+  readonly #steps: string[] = []
 
-  constructor(output: DemoOutput, options: RunnerOptions) {
-    this.output = output
+  constructor(output: OutputOptions, options: RunnerOptions) {
+    this.#output = output
     this.options = options
   }
 
   /**
-   * Announces the next step, with pauses that give the user time to read.
+   * Announces the next step. On a terminal, pauses give the user time to read.
    *
    * @param library the BEAM library whose job the step does
    */
-  async step(name: string, title: string, lines: readonly string[] = [], library?: string): Promise<void> {
-    if (this.output.slow) await pause(1200, this.options.signal)
-    this.output.step(name, title, lines, library)
-    if (this.output.slow) await pause(600, this.options.signal)
+  async step(step: string, title: string, lines: readonly string[] = [], library?: string): Promise<void> {
+    const { bold, dim } = this.#paint
+    this.#steps.push(step)
+    const heading = `${bold(`${this.#steps.length}. ${title}`)}${library === undefined ? '' : ` (like ${library})`}`
+
+    const isWatched = process.stdout.isTTY === true && this.#output.json !== true
+    if (isWatched) await pause(1200, this.options.signal)
+    report(this.#output, { step, title, library }, ['', heading, ...lines.map((it) => `   ${dim(it)}`)].join('\n'))
+    if (isWatched) await pause(600, this.options.signal)
+  }
+
+  /** Reports what a node did in the current step. */
+  tell(node: string, text: string): void {
+    const { cyan, green } = this.#paint
+    const line = `   ${green('✓')} ${cyan((node.split('@')[0] ?? node).padEnd(5))}  ${text}`
+    report(this.#output, { step: this.#steps.at(-1), node, text }, line)
+  }
+
+  note(text: string): void {
+    report(this.#output, { note: text }, `\n${text}`)
   }
 
   /** Starts a node that discovers the others. With a port, it serves the dashboard. */
@@ -37,7 +56,7 @@ export class DemoRunner {
     this.add(member)
     const { port, servesEpmd } = await member.started()
     const epmd = servesEpmd ? `; serves EPMD on port ${this.options.epmdPort}` : ''
-    this.output.node(name, `process ${member.pid}, port ${port}${epmd}`)
+    this.tell(name, `process ${member.pid}, port ${port}${epmd}`)
     return member
   }
 
@@ -47,7 +66,7 @@ export class DemoRunner {
       members.map(async (member) => {
         const others = members.map(({ name }) => name).filter((name) => name !== member.name)
         await member.ask('waitForNodes', others)
-        this.output.node(member.name, `connected to ${others.join(', ')}`)
+        this.tell(member.name, `connected to ${others.join(', ')}`)
       }),
     )
   }
@@ -60,45 +79,5 @@ export class DemoRunner {
   /** Kills all remaining processes, and waits for them to terminate. */
   async close(): Promise<void> {
     await Promise.all(Array.from(this.#running, (it) => it.kill()))
-  }
-}
-
-export interface DemoOutput {
-  /** Whether a user is reading along and needs pauses. */
-  readonly slow: boolean
-  step(name: string, title: string, lines: readonly string[], library?: string): void
-  /** Reports what a node did. */
-  node(name: string, text: string): void
-  note(text: string): void
-}
-
-export function textOutput(): DemoOutput {
-  const paint = paintFor(process.stdout)
-  let steps = 0
-  const print = (text: string): void => void process.stdout.write(`${text}\n`)
-  return {
-    slow: process.stdout.isTTY === true,
-    step(_name, title, lines, library) {
-      print(`\n${paint.bold(`${++steps}. ${title}`)}${library === undefined ? '' : ` (like ${library})`}`)
-      for (const line of lines) print(`   ${paint.dim(line)}`)
-    },
-    node: (name, text) => {
-      print(`   ${paint.green('✓')} ${paint.cyan((name.split('@')[0] ?? name).padEnd(5))}  ${text}`)
-    },
-    note: (text) => print(`\n${text}`),
-  }
-}
-
-export function jsonOutput(): DemoOutput {
-  const print = (data: object): void => void process.stdout.write(`${JSON.stringify(data)}\n`)
-  let current = ''
-  return {
-    slow: false,
-    step(step, title, _lines, library) {
-      current = step
-      print({ step, title, library })
-    },
-    node: (node, text) => print({ step: current, node, text }),
-    note: (text) => print({ note: text }),
   }
 }

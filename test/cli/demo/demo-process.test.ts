@@ -1,7 +1,7 @@
 import { spawn } from 'node:child_process'
 import { expect, it, onTestFinished } from 'vitest'
 import { DemoProcess } from '../../../src/cli/demo/demo-process.ts'
-import { DemoRunner, jsonOutput } from '../../../src/cli/demo/runner.ts'
+import { DemoRunner } from '../../../src/cli/demo/runner.ts'
 
 /** Runs until it is killed, or until the test's process closes its stdin. */
 const STAY = 'process.stdin.resume()'
@@ -39,7 +39,7 @@ it('reports a program that is not installed', async () => {
 
 it('stops waiting when the demo is interrupted, and kills the remaining processes when it closes', async () => {
   const controller = new AbortController()
-  const runner = new DemoRunner(jsonOutput(), { cookie: '', epmdPort: 0, signal: controller.signal })
+  const runner = new DemoRunner({ json: true }, { cookie: '', epmdPort: 0, signal: controller.signal })
   const scripts = [STAY, STAY].map((code) => new Script(code, controller.signal))
   for (const script of scripts) runner.add(script)
 
