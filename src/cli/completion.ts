@@ -4,8 +4,8 @@ import { withoutUndefined } from '../base/options.ts'
 import { printable } from '../base/terminal-text.ts'
 import { listNames } from '../erlang/epmd/client.ts'
 import { epmdEnvironment } from '../erlang/epmd/options.ts'
+import type { Report } from '../observe/schema/report.ts'
 import { COMPLETE } from './hidden-commands.ts'
-import type { Inventory } from './inventory.ts'
 import { type OutputOptions, report } from './output.ts'
 import { commandPath } from './usage-error.ts'
 
@@ -172,25 +172,25 @@ async function valueCandidates(
   return names === undefined ? [] : await remoteCandidates(position, names)
 }
 
-/** Selects the names in a node's inventory that are valid at a position in the command line. */
-type NameSelector = (inventory: Inventory, position: Position) => readonly string[]
+/** Selects the names in a node's report that are valid at a position in the command line. */
+type NameSelector = (report: Report, position: Position) => readonly string[] | undefined
 
-const pubsubs: NameSelector = (inventory) => inventory.pubsubs.map(({ name }) => name)
-const topics: NameSelector = (inventory, { args: [, pubsub] }) =>
-  inventory.pubsubs.find(({ name }) => name === pubsub)?.top.map(({ topic }) => topic) ?? []
+const processes: NameSelector = (report) => report.processes?.names
+const pubsubs: NameSelector = (report) => report.pubsubs?.map(({ name }) => name)
+const topics: NameSelector = (report, { args: [, pubsub] }) =>
+  report.pubsubs?.find(({ name }) => name === pubsub)?.top.map(({ topic }) => topic)
 
 /** Keyed by command path and argument name. */
 const NAME_SELECTORS: Readonly<Record<string, NameSelector>> = {
-  'call name': ({ names }) => names,
-  'send name': ({ names }) => names,
+  'call name': processes,
+  'send name': processes,
   'pub pubsub': pubsubs,
   'pub topic': topics,
   'sub pubsub': pubsubs,
   'sub topic': topics,
-  store: ({ stores }) => stores.map(({ name }) => name),
+  store: ({ stores }) => stores?.map(({ name }) => name),
   'store call name': ({ stores }, { used }) =>
-    stores.find(({ name }) => name === (used.get('--store') ?? 'tsunagi_store'))?.functions.map(({ name }) => name) ??
-    [],
+    stores?.find(({ name }) => name === (used.get('--store') ?? 'tsunagi_store'))?.functions.map(({ name }) => name),
 }
 
 /** Fetches names from the target node. Omits names that a shell would split or expand. */
@@ -205,12 +205,15 @@ async function remoteCandidates(position: Position, names: NameSelector): Promis
 
   try {
     const { withCliNode } = await import('./cli-node.ts')
-    const { fetchInventory } = await import('./inventory.ts')
-    const inventory = await withCliNode(target, options, (cliNode, node) =>
-      fetchInventory(cliNode, node, options.timeout),
-    )
-    const found = names(inventory, position).filter((name) => !/[\s'"`$\\|&;<>()]/.test(name))
-    return found.map((value) => ({ value, description: `on ${target}` }))
+    const { fetchReport } = await import('./nodes.ts')
+    const { BeamClient } = await import('../observe/model/beam-node.ts')
+    const found = await withCliNode(target, options, async (cliNode, node) => {
+      const report = await fetchReport(cliNode, node, ['processes', 'pubsubs', 'stores'], options.timeout)
+      if (report !== undefined) return names(report, position) ?? []
+      return names === processes ? await new BeamClient(cliNode, node, { timeout: options.timeout }).names() : []
+    })
+    const usable = found.filter((name) => !/[\s'"`$\\|&;<>()]/.test(name))
+    return usable.map((value) => ({ value, description: `on ${target}` }))
   } catch {
     // Completion has no way to show an error.
     return []

@@ -77,7 +77,7 @@ export async function fetchReports(
 }
 
 /** Connects to a node, and fetches its report. Resolves with undefined for a BEAM node. */
-async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Part[], timeout: number) {
+export async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Part[], timeout: number) {
   await cliNode.connect(node, { timeout })
   try {
     return await requestReport(cliNode, node, { parts, run: null, revision: 0, watched: false }, { timeout })

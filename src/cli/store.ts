@@ -7,8 +7,7 @@ import { internalsOf } from '../node/internals.ts'
 import type { TsunagiNode } from '../start/tsunagi-node.ts'
 import { unwrapReply } from '../store/backup/backup-server.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptions, withCliNode } from './cli-node.ts'
-import { fetchInventory } from './inventory.ts'
-import { fetchReports } from './nodes.ts'
+import { fetchReport, fetchReports } from './nodes.ts'
 import { columns, count, type OutputOptions, report } from './output.ts'
 import { UsageError } from './usage-error.ts'
 import { parseArguments, parseValue, rejectCharlist, valueField, valueLine, valueText } from './values.ts'
@@ -40,9 +39,12 @@ const SYNCED = atom('synced')
 export function list(target: string, options: CliNodeOptions): Promise<void> {
   const show = async (cliNode: TsunagiNode, asked: string): Promise<void> => {
     // A peer that does not answer is left out with a warning, but the node itself must answer.
-    const own = { node: { name: asked }, ...(await fetchInventory(cliNode, asked, options.timeout)) }
+    const own = await fetchReport(cliNode, asked, ['stores'], options.timeout)
     const all = await fetchReports(cliNode, asked, ['stores'], options)
-    const reports = [own, ...all.filter(({ node }) => !internalsOf(cliNode).clusters.isForeign(node.name))]
+    const reports = [
+      ...(own ? [own] : []),
+      ...all.filter(({ node }) => !internalsOf(cliNode).clusters.isForeign(node.name)),
+    ]
     const copies = reports.flatMap(({ node, stores }) => stores?.map((it) => ({ ...it, node: node.name })) ?? [])
     const stores = Array.from(groupBy(copies, ({ name }) => name).values(), ([first]) => first)
     const rows = stores.map(({ name, size, serviceKeys, engine, keep, loader, missing, node }) => [
