@@ -3,7 +3,7 @@ import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { Observatory, TailMessage, Update } from '../schema/observatory.ts'
-import type { SectionName, TimelineEvent } from '../schema/view.ts'
+import type { ChartColumn, SectionName } from '../schema/view.ts'
 import { SECTIONS } from '../sections/sections.ts'
 
 /** The delay before a browser reconnects. */
@@ -18,9 +18,6 @@ interface Viewer {
   cursor: number
 }
 
-/** The encoded update for each combination of sections. */
-type EncodedUpdates = Map<string, Uint8Array>
-
 /**
  * Streams changes to viewers. Each change is encoded once for all of them. A viewer that reads too slowly skips
  * intermediate versions of sections, and timeline events that the observatory has already dropped.
@@ -31,9 +28,8 @@ export class Feed {
   readonly #open = new Set<Viewer>()
   /** The sections that have viewers. */
   #followed: readonly SectionName[] = []
-  /** The current encoded content of followed sections. */
-  readonly #encoded = new Map<SectionName, Uint8Array>()
-  readonly #events = new WeakMap<TimelineEvent, Uint8Array>()
+  /** By section, column or timeline event. The observatory replaces each of those objects when its content changes. */
+  readonly #encoded = new WeakMap<object, Uint8Array>()
   #unfollow: (() => void) | undefined
 
   constructor(observatory: Observatory, viewers: Viewers) {
@@ -59,7 +55,7 @@ export class Feed {
     this.#follow()
 
     // The cached overview has a stale `at`, because a new timestamp alone is not treated as a change.
-    this.#encoded.delete('overview')
+    this.#encoded.delete(this.#observatory.section('overview'))
     this.#catchUp(viewer)
     return stream
   }
@@ -73,73 +69,48 @@ export class Feed {
     this.#followed = wanted
     this.#unfollow = wanted.length === 0 ? undefined : this.#observatory.follow((update) => this.#send(update), wanted)
     before?.()
-    for (const section of this.#encoded.keys()) if (!wanted.includes(section)) this.#encoded.delete(section)
   }
 
   #send({ sections, events, column }: Update): void {
-    for (const section of sections) this.#encoded.delete(section)
-    if (column !== null) this.#encoded.delete('charts')
-    const encodedColumn = column === null ? undefined : encodeEvent('column', column)
-    const updates: EncodedUpdates = new Map()
-
+    const [firstEvent] = events
     for (const viewer of [...this.#open]) {
-      const isUpToDate = viewer.stream.hasCapacity && viewer.behind.size === 0
       for (const section of sections) if (viewer.sections.has(section)) viewer.behind.add(section)
-      if (isUpToDate) {
-        this.#sendUpdate(viewer, updates, events, encodedColumn)
-        continue
+      if (firstEvent !== undefined && viewer.sections.has('timeline')) {
+        viewer.behind.add('timeline')
+        // Behind a load balancer, the viewer's cursor may come from another node, and be ahead of these events.
+        viewer.cursor = Math.min(viewer.cursor, firstEvent.cursor - 1)
       }
-      // A viewer that has missed a column needs the complete charts again.
-      if (column !== null && viewer.sections.has('charts')) viewer.behind.add('charts')
-      if (events.length > 0 && viewer.sections.has('timeline')) viewer.behind.add('timeline')
+      if (column !== null && viewer.sections.has('charts')) this.#sendColumn(viewer, column)
+      this.#catchUp(viewer)
     }
   }
 
-  #sendUpdate(
-    viewer: Viewer,
-    updates: EncodedUpdates,
-    events: readonly TimelineEvent[],
-    column: Uint8Array | undefined,
-  ): void {
-    const { behind, sections, stream } = viewer
-    const bytes = getOrAdd(updates, [...sections].join(), () => {
-      const parts = sections.has('timeline') ? events.map((event) => this.#event(event)) : []
-      parts.push(...SECTIONS.filter((section) => behind.has(section)).map((section) => this.#section(section)))
-      if (column !== undefined && sections.has('charts')) parts.push(column)
-      return Buffer.concat(parts)
-    })
-
-    behind.clear()
-    const last = events.at(-1)
-    if (last !== undefined) viewer.cursor = last.cursor
-    if (bytes.length > 0) stream.write(bytes)
+  /** A viewer that has missed a column needs the complete charts again. */
+  #sendColumn({ behind, stream }: Viewer, column: ChartColumn): void {
+    if (stream.hasCapacity && !behind.has('charts')) stream.write(this.#encode('column', column))
+    else behind.add('charts')
   }
 
-  /** Sends what a viewer has missed, until its buffer is full. */
+  /** Sends what a viewer lacks, until its buffer is full. */
   #catchUp(viewer: Viewer): void {
     const { behind, stream } = viewer
     for (const section of SECTIONS) {
       if (!stream.hasCapacity) return
-      if (section !== 'timeline' && behind.delete(section)) stream.write(this.#section(section))
+      if (section !== 'timeline' && behind.delete(section))
+        stream.write(this.#encode(section, this.#observatory.section(section)))
     }
 
-    if (!behind.has('timeline')) return
+    if (!behind.delete('timeline')) return
 
     for (const event of this.#observatory.since(viewer.cursor)) {
-      if (!stream.hasCapacity) return
-      stream.write(this.#event(event))
+      if (!stream.hasCapacity) return void behind.add('timeline')
+      stream.write(this.#encode('timeline', event, event.cursor))
       viewer.cursor = event.cursor
     }
-
-    behind.delete('timeline')
   }
 
-  #section(section: SectionName): Uint8Array {
-    return getOrAdd(this.#encoded, section, () => encodeEvent(section, this.#observatory.section(section)))
-  }
-
-  #event(event: TimelineEvent): Uint8Array {
-    return getOrAdd(this.#events, event, () => encodeEvent('timeline', event, event.cursor))
+  #encode(name: string, data: object, id?: number): Uint8Array {
+    return getOrAdd(this.#encoded, data, () => encodeEvent(name, data, id))
   }
 }
 

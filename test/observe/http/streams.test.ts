@@ -71,9 +71,10 @@ describe('api/events', () => {
     await links.until((it) => it.last('links').total === 1)
     expect(names(links)).toEqual(['links', 'links'])
     await links[Symbol.asyncDispose]()
-    // This change is not reported, because there are no viewers. A new viewer still sees it.
-    Object.assign(observatory.section('links'), { total: 2 })
     await store[Symbol.asyncDispose]()
+    await expect.poll(() => observatory.followers, POLL_OPTIONS).toBe(0)
+    // This change is not reported, because there are no viewers. A new viewer still sees it.
+    observatory.set('links', { links: [], total: 2 })
     await using again = await EventReader.open(`${dashboard.url}api/events?sections=links`)
     expect((await again.until((it) => it.last('links'))).total).toBe(2)
     for (const query of ['sections=', 'sections=x', 'since=x', 'since=-1']) {
@@ -102,6 +103,14 @@ describe('api/events', () => {
     await using byScript = await EventReader.open(`${url}&since=4`)
     await byScript.until((it) => it.events.length === 1)
     expect(texts(byScript)).toEqual(['five'])
+  })
+
+  it("sends new events to a viewer whose cursor is another node's", async () => {
+    const node = new FakeNode()
+    await using dashboard = await node.open()
+    await using reader = await EventReader.open(`${dashboard.url}api/events?sections=timeline&since=1000`)
+    node.observatory.happen('one')
+    expect((await reader.until((it) => it.last('timeline'))).text).toBe('one')
   })
 
   it('sends heartbeats', async () => {
