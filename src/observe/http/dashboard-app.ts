@@ -225,7 +225,7 @@ export class DashboardApp {
     const { path } = env.visit
     const asset = page.get(path === '/' ? '/index.html' : path)
     if (asset === undefined) return this.#reject('not_found', 'not found')
-    return serveAsset(asset, (name) => req.header(name))
+    return serveAsset(asset, req.header('accept-encoding'))
   }
 
   #rejectMethod(allowed: readonly string[]): Response {

@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { readdir, readFile } from 'node:fs/promises'
 import { extname, join, relative, sep } from 'node:path'
 import { promisify } from 'node:util'
@@ -10,11 +9,10 @@ const compress = promisify(gzip)
 /** A static file of the dashboard. */
 export interface Asset {
   readonly type: string
-  readonly etag: string
   /** Whether its name contains a hash of its content, so that browsers can cache it forever. */
   readonly hashed: boolean
   readonly plain: Uint8Array<ArrayBuffer>
-  readonly gzip: Uint8Array<ArrayBuffer> | undefined
+  readonly gzip: Uint8Array<ArrayBuffer>
 }
 
 const CONTENT_TYPES: Readonly<Record<string, string>> = {
@@ -30,8 +28,6 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
   '.woff2': 'font/woff2',
 }
 
-const COMPRESSIBLE = /^(?:text\/|application\/|image\/svg)/
-
 /**
  * Loads the files of the page into memory, by path (`/index.html`). Requests never reach the file system, so no path
  * can escape from the page's folder. Returns undefined if the page has not been built.
@@ -45,9 +41,8 @@ export async function loadPage(from = pageFiles): Promise<ReadonlyMap<string, As
     .filter(([name]) => CONTENT_TYPES[extname(name)] !== undefined)
     .map(async ([name, plain]): Promise<[string, Asset]> => {
       const type = CONTENT_TYPES[extname(name)] as string
-      const etag = `"${createHash('sha256').update(plain).digest('base64url').slice(0, 22)}"`
-      const gzip = await gzipIfSmaller(type, plain)
-      return [`/${name}`, { type, etag, hashed: name.startsWith('assets/'), plain, gzip }]
+      const gzip = new Uint8Array(await compress(plain, { level: 9 }))
+      return [`/${name}`, { type, hashed: name.startsWith('assets/'), plain, gzip }]
     })
   return new Map(await Promise.all(assets))
 }
@@ -63,29 +58,15 @@ async function readFolder(folder: string): Promise<Map<string, Uint8Array<ArrayB
   return new Map(await Promise.all(paths.map(async (it) => [nameOf(it), new Uint8Array(await readFile(it))] as const)))
 }
 
-async function gzipIfSmaller(type: string, plain: Uint8Array): Promise<Uint8Array<ArrayBuffer> | undefined> {
-  if (!COMPRESSIBLE.test(type) || plain.length < 256) return undefined
-  const small = new Uint8Array(await compress(plain, { level: 9 }))
-  return small.length < plain.length ? small : undefined
-}
-
-/** Responds with the file compressed if the browser accepts that, or with 304 if its copy is current. */
-export function serveAsset(asset: Asset, header: (name: string) => string | undefined): Response {
+/** Responds with the file, compressed if the browser accepts that. */
+export function serveAsset(asset: Asset, acceptEncoding: string | undefined): Response {
   const headers: Record<string, string> = {
     'content-type': asset.type,
     'cache-control': asset.hashed ? 'private, max-age=31536000, immutable' : 'no-cache',
-    etag: asset.etag,
     vary: 'accept-encoding',
   }
-  if (matches(header('if-none-match'), asset.etag)) return new Response(null, { status: 304, headers })
-  if (asset.gzip === undefined || !acceptsGzip(header('accept-encoding'))) return new Response(asset.plain, { headers })
+  if (!acceptsGzip(acceptEncoding)) return new Response(asset.plain, { headers })
   return new Response(asset.gzip, { headers: { ...headers, 'content-encoding': 'gzip' } })
-}
-
-/** RFC 9110, section 13.1.2. Accepts weak tags, because proxies that compress a response weaken its tag. */
-function matches(ifNoneMatch: string | undefined, etag: string): boolean {
-  const tags = (ifNoneMatch ?? '').split(',').map((tag) => tag.trim().replace(/^W\//, ''))
-  return tags.includes(etag) || tags.includes('*')
 }
 
 function acceptsGzip(header = ''): boolean {

@@ -44,16 +44,10 @@ describe('the page', () => {
     ])
   })
 
-  it('is not sent again if it has not changed', async () => {
+  it('answers a HEAD request without a body', async () => {
     const node = new FakeNode()
     await using dashboard = await node.open({}, { page: () => loadPage(place) })
     const { port } = dashboard.address
-    const etag = (await sendRawRequest(port, 'GET / HTTP/1.1')).headers.get('etag') as string
-    for (const tag of [etag, `W/${etag}`, `"other", ${etag}`, '*']) {
-      const { body, headers, status } = await sendRawRequest(port, `GET / HTTP/1.1\nIf-None-Match: ${tag}`)
-      expect([tag, status, body, headers.get('etag')]).toEqual([tag, 304, '', etag])
-    }
-    expect((await sendRawRequest(port, 'GET / HTTP/1.1\nIf-None-Match: "other"')).status).toBe(200)
     const head = await sendRawRequest(port, 'HEAD / HTTP/1.1')
     expect([head.status, head.body]).toEqual([200, ''])
   })

@@ -1,6 +1,7 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
+import { gzipSync } from 'node:zlib'
 import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
 import { CallDurations } from '../../../src/erlang/process/call-durations.ts'
 import type { NodeInternals } from '../../../src/node/node-internals.ts'
@@ -34,17 +35,15 @@ export const PAGE: ReadonlyMap<string, Asset> = new Map<string, Asset>([
     '/index.html',
     {
       type: 'text/html; charset=utf-8',
-      etag: '"index"',
       hashed: false,
       plain: text.encode('<!doctype html><title>page</title>'),
-      gzip: undefined,
+      gzip: gzipSync('<!doctype html><title>page</title>'),
     },
   ],
   [
     '/assets/index-abc123.js',
     {
       type: 'text/javascript; charset=utf-8',
-      etag: '"script"',
       hashed: true,
       plain: text.encode('console.log(1)'),
       gzip: text.encode('gz'),
