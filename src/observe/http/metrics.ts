@@ -1,26 +1,18 @@
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
-import type { ActorsReport } from '../../actors/host/report.ts'
 import { addListeners } from '../../base/events.ts'
 import { groupBy } from '../../base/maps.ts'
 import { wallClock } from '../../base/timers.ts'
 import { CALL_RESULTS } from '../../calls/protocol/call-stats.ts'
-import type { Topology } from '../../cluster/topology.ts'
-import type { AcceptCounts } from '../../erlang/link/listener.ts'
 import type { LocalNodeEvents, NodeDownReason } from '../../erlang/peers/node-reports.ts'
-import type { PeerInfo } from '../../erlang/peers/peers.ts'
-import type { ProcessCounts } from '../../erlang/process/process-system.ts'
 import { CALL_OUTCOMES } from '../../erlang/process/response-times.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo } from '../../node/local-node.ts'
-import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
-import type { EngineStatus } from '../../store/engine/engine.ts'
-import type { StoreStats } from '../../store/values/store-core.ts'
 import { redactTarget } from '../model/redaction.ts'
 import { measureQuorum } from '../problems/quorum-margin.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Observatory } from '../schema/observatory.ts'
-import type { LinkView, Overview, QuorumView, Traffic } from '../schema/view.ts'
-import { type MeasuredCalls, methodLabels, registerHistograms, targetLabels, wasCalled } from './call-metrics.ts'
+import type { LinkView, QuorumView, Traffic } from '../schema/view.ts'
+import { methodLabels, registerHistograms, targetLabels, wasCalled } from './call-metrics.ts'
 import type { Viewers } from './feed.ts'
 import { errorResponse, type RejectionCounter } from './responses.ts'
 
@@ -74,7 +66,7 @@ export class Metrics {
     if (this.#closed) return errorResponse(503, 'ERR_CLOSED', 'the dashboard is closed')
     const { outgoing, served } = internalsOf(this.#options.node).calls.core.processes.durations
     this.#stopTimingCalls ??= [outgoing.enable(), served.enable()]
-    this.#measurement = this.#measure()
+    this.#measurement = measure(this.#options, this.#events, this.#links)
     const texts = [await this.#registry.metrics()]
     if (this.#options.processMetrics) texts.push(await getProcessRegistry().metrics())
     const headers = { 'content-type': this.#registry.contentType, 'cache-control': 'no-store' }
@@ -101,77 +93,51 @@ export class Metrics {
     const options = { name, help, labelNames: labels, registers: [this.#registry], collect }
     const metric: Gauge | Counter = type === 'gauge' ? new Gauge(options) : new Counter(options)
   }
+}
 
-  #measure(): Measurement {
-    const { node, observatory, readyNodes, refusals, viewers } = this.#options
-    const views = observatory.section('links').links.filter(({ from }) => from === observatory.self)
-    const { calls } = internalsOf(node)
-    const { durations, responseTimes } = calls.core.processes
-    const links = node.links()
-    const presented = links
-      .slice(0, MAX_CERTIFICATES)
-      .flatMap(({ node: of, tls }) => (tls?.peer === undefined ? [] : [{ ...tls.peer, of }]))
+/** Reads all values of a scrape at the same moment. */
+function measure(options: MetricsOptions, events: EventCounts, measuredLinks: MeasuredLinks) {
+  const { node, observatory, readyNodes, refusals, viewers } = options
+  const views = observatory.section('links').links.filter(({ from }) => from === observatory.self)
+  const { calls } = internalsOf(node)
+  const { durations, responseTimes } = calls.core.processes
+  const links = node.links()
+  const presented = links
+    .slice(0, MAX_CERTIFICATES)
+    .flatMap(({ node: of, tls }) => (tls?.peer === undefined ? [] : [{ ...tls.peer, of }]))
 
-    const overview = observatory.section('overview')
-    const responses = responseTimes.report()
+  const overview = observatory.section('overview')
+  const responses = responseTimes.report()
 
-    return {
-      overview,
-      ready: node.isReady({ nodes: readyNodes }),
-      nodes: { visible: node.nodes('visible').length, hidden: node.nodes('hidden').length },
-      peers: node.peers(),
-      links: this.#links.measure(links, views),
-      silentPeers: views.flatMap(({ silentSince, to }) => (silentSince === null ? [] : to)),
-      events: this.#events,
-      accepted: node.acceptCounts,
-      counts: node.counts,
-      mailboxMessages: node.survey({ top: 0, scan: MAX_PROCESSES }).messages,
-      topologies: node.topologies(),
-      pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
-      stores: node
-        .stores()
-        .map(({ name, capabilities, stats, status }) => ({ name, capabilities, ...status, ...stats })),
-      actors: node.actors(),
-      methods: calls.stats.report().filter(wasCalled),
-      responses: overview.redacted || this.#options.isOpen ? responses.map(redactTarget) : responses,
-      outgoing: durations.outgoing.report(),
-      served: durations.served.report(),
-      certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
-      viewers,
-      refusals,
-      now: wallClock(),
-    }
+  return {
+    overview,
+    ready: node.isReady({ nodes: readyNodes }),
+    nodes: { visible: node.nodes('visible').length, hidden: node.nodes('hidden').length },
+    peers: node.peers(),
+    links: measuredLinks.measure(links, views),
+    /** The peers whose connections are open, but that do not answer pings. */
+    silentPeers: views.flatMap(({ silentSince, to }) => (silentSince === null ? [] : to)),
+    events,
+    accepted: node.acceptCounts,
+    counts: node.counts,
+    mailboxMessages: node.survey({ top: 0, scan: MAX_PROCESSES }).messages,
+    topologies: node.topologies(),
+    pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
+    stores: node.stores().map(({ name, capabilities, stats, status }) => ({ name, capabilities, ...status, ...stats })),
+    actors: node.actors(),
+    methods: calls.stats.report().filter(wasCalled),
+    responses: overview.redacted || options.isOpen ? responses.map(redactTarget) : responses,
+    outgoing: durations.outgoing.report(),
+    served: durations.served.report(),
+    /** `of`: `own`, or the peer that presented it. */
+    certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
+    viewers,
+    refusals,
+    now: wallClock(),
   }
 }
 
-/** All values of a scrape, read at the same moment. */
-export interface Measurement extends MeasuredCalls {
-  readonly overview: Overview
-  readonly ready: boolean
-  readonly nodes: { readonly visible: number; readonly hidden: number }
-  readonly peers: readonly PeerInfo[]
-  readonly links: readonly MeasuredLink[]
-  /** The peers whose connections are open, but that do not answer pings. */
-  readonly silentPeers: readonly string[]
-  readonly events: EventCounts
-  readonly accepted: AcceptCounts
-  readonly counts: ProcessCounts
-  readonly mailboxMessages: number
-  readonly topologies: readonly Topology[]
-  readonly pubsubs: readonly ({ readonly name: string } & PubSubStats)[]
-  readonly stores: readonly ({
-    readonly name: string
-    readonly capabilities: { readonly loader: boolean }
-  } & EngineStatus &
-    StoreStats)[]
-  readonly actors: ActorsReport
-  /** `of`: `own`, or the peer that presented it. */
-  readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
-  readonly viewers: Viewers
-  readonly refusals: RejectionCounter
-  /** Milliseconds since 1970. */
-  readonly now: number
-}
+type Measurement = ReturnType<typeof measure>
 
 type Labels = Readonly<Record<string, string>>
 /** One value of a metric. */
