@@ -458,6 +458,23 @@ const vitals = fields({
   blocking: fields({ longestMs: count, share: number(0, 1), since: maybe(time) }),
 })
 
+/** The values in a sample that the charts show. */
+export const METRICS = [
+  'bytesIn',
+  'bytesOut',
+  'messagesIn',
+  'messagesOut',
+  'loopDelay',
+  'utilisation',
+  'cpu',
+  'memory',
+  'heap',
+  'processes',
+  'mailbox',
+  'queued',
+  'rtt',
+] as const
+
 /** The metrics of the last few seconds before `at`. */
 const sample = fields({ at: time, values: byName(20, 20, number()) })
 

@@ -20,6 +20,7 @@ import type {
   linkFields,
   linkTlsFields,
   loopDelayFields,
+  METRICS,
   osFields,
   processesFields,
   processFields,
@@ -537,20 +538,7 @@ export interface FunctionView {
  * `rtt`: from this node, in milliseconds. `loopDelay`: 99th percentile in milliseconds. `mailbox`: messages in all
  * mailboxes.
  */
-export type Metric =
-  | 'bytesIn'
-  | 'bytesOut'
-  | 'messagesIn'
-  | 'messagesOut'
-  | 'loopDelay'
-  | 'utilisation'
-  | 'cpu'
-  | 'memory'
-  | 'heap'
-  | 'processes'
-  | 'mailbox'
-  | 'queued'
-  | 'rtt'
+export type Metric = (typeof METRICS)[number]
 
 /** The last ten minutes. Nodes record them themselves, so the charts have data as soon as an observatory opens. */
 export interface ChartsView {

@@ -1,5 +1,5 @@
 import { getOrAdd } from '../../base/maps.ts'
-import type { Sample } from '../schema/report.ts'
+import { METRICS, type Sample } from '../schema/report.ts'
 import type { ChartColumn, ChartNode, ChartsView, Metric } from '../schema/view.ts'
 
 /** Ten minutes of data. */
@@ -7,22 +7,6 @@ const COLUMNS = 120
 /** The interval between columns. */
 export const CHART_STEP_MS = 5000
 const MAX_CHARTS = 100
-
-const METRICS: ReadonlySet<string> = new Set<Metric>([
-  'bytesIn',
-  'bytesOut',
-  'messagesIn',
-  'messagesOut',
-  'loopDelay',
-  'utilisation',
-  'cpu',
-  'memory',
-  'heap',
-  'processes',
-  'mailbox',
-  'queued',
-  'rtt',
-])
 
 type Series = Map<string, (number | null)[]>
 
@@ -78,7 +62,7 @@ export class Charts {
     if (!this.#nodes.has(node) && this.#nodes.size >= MAX_CHARTS) return
     const series = getOrAdd(this.#nodes, node, (): Series => new Map())
     for (const [metric, value] of Object.entries(values)) {
-      if (!METRICS.has(metric)) continue
+      if (!METRICS.includes(metric as Metric)) continue
       const points = getOrAdd(series, metric, () => Array.from({ length: COLUMNS }, () => null))
       if (!onlyEmpty || points[column] === null) points[column] = value
     }
