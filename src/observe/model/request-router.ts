@@ -1,4 +1,5 @@
 import { actorAddress } from '../../actors/protocol/wire.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { conditionDefinition } from '../../base/condition-kinds.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { checkNodeName, isCliNode } from '../../base/node-name.ts'
@@ -33,7 +34,6 @@ import {
   requestPage,
   sendRequest,
 } from './report-client.ts'
-import { TailLimiter, type TailOrigin } from './tail-limiter.ts'
 
 /** An action can take as long as a connection attempt or a discovery lookup. */
 const ACTION_TIMEOUT_MS = 15_000
@@ -264,4 +264,55 @@ function toPublicError(error: unknown, name: string): unknown {
   if (error.state === 'late') return new TsunagiError('ERR_TIMEOUT', text, { cause: error })
   if (error.state === 'none') return new TsunagiError('ERR_NOCONNECTION', text, { cause: error })
   return new TsunagiError('ERR_OBSERVE_REFUSED', text, { cause: error })
+}
+
+/** The maximum number of messages per second for one tail. */
+const MAX_TAIL_RATE = 50
+
+interface TailOrigin {
+  readonly topic: string
+  readonly node?: string | undefined
+}
+
+/**
+ * Limits the rate of a tail. Each message carries the number that were skipped before it, so the last one of a burst is
+ * delivered late rather than dropped. Otherwise nothing would show that the burst was cut.
+ */
+class TailLimiter {
+  readonly #clock: Clock
+  readonly #deliver: (message: Term, origin: TailOrigin, skipped: number) => void
+  #windowEndsAt = Number.NEGATIVE_INFINITY
+  #shown = 0
+  #held: { readonly message: Term; readonly origin: TailOrigin; readonly skipped: number } | undefined
+  #timer: Timer | undefined
+
+  constructor(clock: Clock, deliver: (message: Term, origin: TailOrigin, skipped: number) => void) {
+    this.#clock = clock
+    this.#deliver = deliver
+  }
+
+  offer(message: Term, origin: TailOrigin): void {
+    const now = this.#clock.now()
+    if (now >= this.#windowEndsAt) {
+      this.#release()
+      this.#windowEndsAt = now + 1000
+      this.#shown = 0
+    }
+    if (++this.#shown <= MAX_TAIL_RATE) return this.#deliver(message, origin, 0)
+
+    this.#held = { message, origin, skipped: this.#held === undefined ? 0 : this.#held.skipped + 1 }
+    this.#timer ??= this.#clock.after(this.#windowEndsAt - now, () => this.#release())
+  }
+
+  close(): void {
+    this.#timer?.cancel()
+  }
+
+  #release(): void {
+    const held = this.#held
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#held = undefined
+    if (held !== undefined) this.#deliver(held.message, held.origin, held.skipped)
+  }
 }

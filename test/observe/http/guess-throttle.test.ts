@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { GuessThrottle } from '../../../src/observe/http/guess-throttle.ts'
+import { GuessThrottle } from '../../../src/observe/http/credentials.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { LogBook } from '../../erlang/process/network.ts'
 

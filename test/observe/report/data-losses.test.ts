@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { Conditions } from '../../../src/base/conditions.ts'
 import { openObservatory } from '../../../src/observe/index.ts'
-import { adoptDataLoss, encodeDataLoss } from '../../../src/observe/report/data-losses.ts'
+import { adoptDataLoss, encodeDataLoss } from '../../../src/observe/report/report-service.ts'
 import { FakeClock } from '../../../src/testing/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { openScene, reported } from '../fake-time-scene.ts'

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { ExhaustionForecast } from '../../../src/observe/report/exhaustion-forecast.ts'
+import { ExhaustionForecast } from '../../../src/observe/report/vitals.ts'
 
 /** Adds a reading and a later spike every 15 seconds, with a limit of 100. */
 function forecastOf(...readings: number[]): ExhaustionForecast {

@@ -3,9 +3,9 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { ConditionStartTimes } from '../../../src/observe/report/condition-start-times.ts'
-import { ExhaustionForecast } from '../../../src/observe/report/exhaustion-forecast.ts'
 import { FlapDetector } from '../../../src/observe/report/flap-detector.ts'
 import { findControlGroup, readDisks, readMemory } from '../../../src/observe/report/resource-usage.ts'
+import { ExhaustionForecast } from '../../../src/observe/report/vitals.ts'
 
 describe('a node that keeps disconnecting', () => {
   const node = 'shop@h'
