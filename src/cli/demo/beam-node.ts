@@ -16,9 +16,10 @@ interface BeamOptions {
 interface Runtime {
   readonly language: 'Elixir' | 'Erlang'
   readonly command: string
-  readonly args: (name: string, counter: string) => readonly string[]
-  /** The source of the call, for display. */
+  /** The source of the call. */
   readonly call: (counter: string) => string
+  /** The program prints the call's result, and then runs until its stdin closes, so it cannot outlive the demo. */
+  readonly args: (name: string, call: string) => readonly string[]
 }
 
 /** In order of preference. */
@@ -26,18 +27,24 @@ const RUNTIMES: readonly Runtime[] = [
   {
     language: 'Elixir',
     command: 'elixir',
-    args: (name, counter) => ['--name', name, '--erl', '-noinput -start_epmd false', '-e', elixirProgram(counter)],
     call: (counter) => `GenServer.call({:counter, :"${counter}"}, {:add, 10})`,
+    args: (name, call) => {
+      const program = `IO.puts("called #{${call}}"); IO.gets("")`
+      return ['--name', name, '--erl', '-start_epmd false', '-e', program]
+    },
   },
   {
     language: 'Erlang',
     command: 'erl',
-    args: (name, counter) => ['-noinput', '-start_epmd', 'false', '-name', name, '-eval', erlangProgram(counter)],
     call: (counter) => `gen_server:call({counter, '${counter}'}, {add, 10})`,
+    args: (name, call) => {
+      const program = `io:format("called ~tp~n", [${call}]), io:get_line(""), halt().`
+      return ['-noshell', '-start_epmd', 'false', '-name', name, '-eval', program]
+    },
   },
 ]
 
-/** A plain Elixir or Erlang node that calls a counter repeatedly. */
+/** A plain Elixir or Erlang node that calls a counter. */
 export class BeamNode extends DemoProcess {
   readonly language: Runtime['language']
   readonly call: string
@@ -64,7 +71,7 @@ export class BeamNode extends DemoProcess {
   }
 
   private constructor(runtime: Runtime, { name, epmdPort, counter, signal }: BeamOptions, home: string) {
-    const child = spawn(runtime.command, runtime.args(name, counter), {
+    const child = spawn(runtime.command, runtime.args(name, runtime.call(counter)), {
       env: {
         PATH: process.env.PATH,
         HOME: home,
@@ -72,7 +79,6 @@ export class BeamNode extends DemoProcess {
         ERL_CRASH_DUMP_BYTES: '0',
         LC_ALL: 'C.UTF-8',
       },
-      stdio: ['ignore', 'pipe', 'pipe'],
       // Keeps Ctrl-C from reaching the BEAM, which would open its break menu. The demo handles it.
       detached: true,
     })
@@ -92,30 +98,4 @@ export class BeamNode extends DemoProcess {
     await super.kill()
     await rm(this.#home, { recursive: true, force: true })
   }
-}
-
-/** The program exits after 30 consecutive failed calls, which means that the demo was killed. */
-function elixirProgram(counter: string): string {
-  return `
-    counter = {:counter, :"${counter}"}
-    IO.puts("called #{GenServer.call(counter, {:add, 10})}")
-    ask = fn
-      _ask, 0 -> System.halt()
-      ask, left ->
-        Process.sleep(500)
-        ask.(ask, try do GenServer.call(counter, :get, 2000); 30 catch :exit, _ -> left - 1 end)
-    end
-    ask.(ask, 30)`
-}
-
-/** The Erlang equivalent of {@link elixirProgram}. */
-function erlangProgram(counter: string): string {
-  return `
-    Counter = {counter, '${counter}'},
-    io:format("called ~tp~n", [gen_server:call(Counter, {add, 10})]),
-    (fun Ask(0) -> halt();
-         Ask(Left) ->
-           timer:sleep(500),
-           Ask(try gen_server:call(Counter, get, 2000), 30 catch exit:_ -> Left - 1 end)
-     end)(30).`
 }
