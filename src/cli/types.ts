@@ -30,15 +30,14 @@ export async function types(target: string, modules: readonly string[], options:
     readModules(
       (module, name, args) => cliNode.rpc(node, module, name, args, { timeout, terms: { floats: 'exact' } }),
       modules.map(moduleAtomText),
-      { infer, checkSpecs: infer && !check },
+      { infer },
     ),
   )
   const source = printClientFile(apis)
   const unspecified = apis.flatMap((api) => api.unspecified.map((name) => `${moduleAlias(api.module)}.${name}`))
-  const contradictions = apis.flatMap((api) => api.contradictions)
 
   if (out === undefined) {
-    report(options, { source, unspecified, contradictions }, source.trimEnd())
+    report(options, { source, unspecified }, source.trimEnd())
   } else if (check) {
     // Git may have converted the line endings.
     const isCurrent = existing?.replaceAll('\r\n', '\n') === source
@@ -49,7 +48,7 @@ export async function types(target: string, modules: readonly string[], options:
     await mkdir(dirname(out), { recursive: true })
     // An unchanged file keeps its modification time, so that watchers do not rebuild.
     if (existing !== source) await writeFile(out, source)
-    report(options, { file: out, unspecified, contradictions }, `wrote ${out}`)
+    report(options, { file: out, unspecified }, `wrote ${out}`)
   }
 
   if (check || options.json === true) return

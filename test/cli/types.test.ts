@@ -76,10 +76,8 @@ describeOtp(
       expect(await generate()).toBe(fresh)
     })
 
-    it('ends with the specs to correct and to write', { tags: ['long'] }, async () => {
+    it('ends with the specs to write', { tags: ['long'] }, async () => {
       expect((await types('Untyped.Specified')).error.split('\n')).toEqual([
-        'These functions seem to return something that their @spec leaves out:',
-        '  Untyped.Specified.stale/1 can return {:error, _}',
         'The results of these functions are unknown, in whole or in part:',
         '  Untyped.Specified.first/0',
         '  Untyped.Specified.second/0',

@@ -6,7 +6,6 @@ import { moduleAlias } from '../client/names.ts'
 import { callsOf } from './default-arguments.ts'
 import type { ClauseForm } from './forms.ts'
 import { defaultOf, nameFromPatterns, parameterName, splitHead } from './heads.ts'
-import { findContradictions } from './inference/contradictions.ts'
 import { amendResult, inferClauses } from './inference/infer.ts'
 import { ValueTypes } from './inference/value-types.ts'
 import { mapInOrder } from './inference/values.ts'
@@ -15,7 +14,6 @@ import { readRedactedFields } from './schemas.ts'
 import {
   type ClauseShapes,
   compareText,
-  type GeneratorOptions,
   isScalar,
   type ModuleApi,
   type Parameter,
@@ -34,27 +32,21 @@ const UNTYPED: ClauseShapes = { shapes: [], result: TERM }
 /**
  * Reads modules, given as atom text, from a node.
  *
+ * @param options `infer` says whether to infer types from the code
  * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, or if its specs were stripped
  */
 export async function readModules(
   call: RemoteCall,
   modules: readonly string[],
-  options: GeneratorOptions,
+  options: { readonly infer: boolean },
 ): Promise<ModuleApi[]> {
   const introspection = new Introspection(call)
-  const types = new ValueTypes(introspection, new TypeReader(introspection, options))
-  const apis = await mapInOrder([...new Set(modules)].sort(), (module) => readModule(module, types))
-  if (!options.checkSpecs) return apis
-  // This reads further types, so it comes last, where it cannot affect the client.
-  return await mapInOrder(apis, async (api) => ({
-    ...api,
-    contradictions: await findContradictions(types, api.module),
-  }))
+  const types = new ValueTypes(introspection, new TypeReader(introspection))
+  return await mapInOrder([...new Set(modules)].sort(), (module) => readModule(module, types, options.infer))
 }
 
-async function readModule(module: string, types: ValueTypes): Promise<ModuleApi> {
+async function readModule(module: string, types: ValueTypes, infer: boolean): Promise<ModuleApi> {
   const { introspection, reader } = types
-  const { infer } = reader.options
   const exported = await introspection.exports(module)
   if (exported === undefined) throw new TsunagiError('ERR_NOT_FOUND', `the node has no module ${moduleAlias(module)}`)
   const specs = await introspection.specs(module)
@@ -105,7 +97,7 @@ async function readModule(module: string, types: ValueTypes): Promise<ModuleApi>
     }
   }
   const redacted = module.startsWith('Elixir.') ? await readRedactedFields(introspection, module) : new Map()
-  return { module, doc: docs.text, functions, unspecified, untypedCallees, contradictions: [], schemas, redacted }
+  return { module, doc: docs.text, functions, unspecified, untypedCallees, schemas, redacted }
 }
 
 async function readSignatures(

@@ -105,13 +105,6 @@ export interface Signature {
   readonly isInferred: boolean
 }
 
-export interface GeneratorOptions {
-  /** Whether to infer types from the code. */
-  readonly infer: boolean
-  /** Whether to compare specs with the code. */
-  readonly checkSpecs?: boolean
-}
-
 export interface ModuleApi {
   /** Atom text. */
   readonly module: string
@@ -122,8 +115,6 @@ export interface ModuleApi {
   readonly unspecified: readonly string[]
   /** For each of those, the functions that it calls and that have no result type either. */
   readonly untypedCallees: readonly string[]
-  /** What functions return although their specs leave it out. */
-  readonly contradictions: readonly string[]
   /** The Ecto schemas in the module's namespace, which functions without a spec may return. */
   readonly schemas: readonly Shape[]
   /** The redacted fields of each schema that a result or an exception may contain. */

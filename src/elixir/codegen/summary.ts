@@ -1,4 +1,4 @@
-// Tells the user what a generated client leaves `unknown`, and which specs to write or correct.
+// Tells the user what a generated client leaves `unknown`, and which specs to write.
 import { getOrAdd } from '../../base/maps.ts'
 import { moduleAlias } from '../client/names.ts'
 import { compareText, isScalar, type ModuleApi, type Shape, type Signature } from './shape.ts'
@@ -43,7 +43,7 @@ function lacksSchema(shape: Shape, seen = new Set<Shape>()): boolean {
   return shape.kind === 'variable' || isScalar(shape, 'term') || isScalar(shape, 'other')
 }
 
-/** The lines of the report. It is empty if every function is fully typed and no spec is wrong. */
+/** The lines of the report. It is empty if every function is fully typed. */
 export function summarize(apis: readonly ModuleApi[], { verbose = false } = {}): string[] {
   const section = (heading: string, entries: readonly string[], limit = MAX_ENTRIES): string[] => {
     const shown = verbose ? [...entries] : entries.slice(0, limit)
@@ -67,10 +67,6 @@ export function summarize(apis: readonly ModuleApi[], { verbose = false } = {}):
     `${functions.length - untyped.length} of ${functions.length} results have a type without unknown.`
 
   return [
-    ...section(
-      'These functions seem to return something that their @spec leaves out:',
-      apis.flatMap((api) => api.contradictions),
-    ),
     ...section('The results of these functions are unknown, in whole or in part:', untyped),
     ...section(
       'These parameters have no schema, so an object with camelCase keys needs params() or a Map:',

@@ -10,7 +10,6 @@ import {
   compareText,
   type Declaration,
   type Field,
-  type GeneratorOptions,
   isLiteral,
   isScalar,
   mapChildren,
@@ -76,10 +75,8 @@ const isResultTag = (tag: string | undefined): tag is 'ok' | 'error' => tag === 
 export class TypeReader {
   readonly #introspection: Introspection
   readonly #declarations = new Map<string, Declaration>()
-  readonly options: GeneratorOptions
 
-  constructor(introspection: Introspection, options: GeneratorOptions) {
-    this.options = options
+  constructor(introspection: Introspection) {
     this.#introspection = introspection
   }
 

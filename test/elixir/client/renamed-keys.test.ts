@@ -62,7 +62,6 @@ it('has the generator list the parameters without a schema', () => {
   const api = {
     module: 'Elixir.Users',
     functions: new Map([['save', [signature]]]),
-    contradictions: [],
     untypedCallees: [],
   }
 

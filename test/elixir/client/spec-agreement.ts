@@ -22,7 +22,7 @@ function covers(inferred: Value, specified: Value): boolean {
 /** Infers each function as if it had no spec. `typed` counts those for which anything was inferred. */
 export async function compareWithSpecs(call: RemoteCall, modules: readonly string[]) {
   const introspection = new Introspection(call)
-  const types = new ValueTypes(introspection, new TypeReader(introspection, { infer: true }))
+  const types = new ValueTypes(introspection, new TypeReader(introspection))
   const found = { typed: 0, contradictions: [] as string[] }
 
   for (const module of modules) {

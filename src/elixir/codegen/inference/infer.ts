@@ -62,17 +62,6 @@ async function run(types: ValueTypes, module: string, name: string, assumed: rea
   return { evaluator, path, value: await evaluator.enter(module, `${name}/${args.length}`, args, path) }
 }
 
-/** What a function's code returns for arguments of these types, whatever its spec says. */
-export async function inferResult(
-  types: ValueTypes,
-  module: string,
-  name: string,
-  args: readonly Value[],
-): Promise<Value> {
-  const { path, value } = await run(types, module, name, args)
-  return path.resolve(value)
-}
-
 /** Widens the structs in a spec's result where the function's code does not return loaded rows. */
 export async function amendResult(
   types: ValueTypes,

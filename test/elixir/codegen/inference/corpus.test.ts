@@ -153,14 +153,10 @@ it('infers the committed signatures', { timeout: 240_000 }, async () => {
   await expect(`${lines.join('\n')}\n`).toMatchFileSnapshot('corpus/signatures.txt')
 })
 
-it('reports the nil of a lookup but not of a field, and suggests only specs that help twice', async () => {
-  const apis = await readModules(call, [moduleOf('Specified')], {
-    infer: true,
-    checkSpecs: true,
-  })
+it('suggests only specs that help twice', async () => {
+  const apis = await readModules(call, [moduleOf('Specified')], { infer: true })
 
-  expect(summarize(apis).filter((line) => /can return|called by/.test(line))).toEqual([
-    '  MyApp.Shop.Specified.find/1 can return nil',
+  expect(summarize(apis).filter((line) => line.includes('called by'))).toEqual([
     '  MyApp.Shop.Specified.shared/1 (called by 2 of them)',
   ])
 })
