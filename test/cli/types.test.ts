@@ -81,11 +81,8 @@ describeOtp(
         'The results of these functions are unknown, in whole or in part:',
         '  Untyped.Specified.first/0',
         '  Untyped.Specified.second/0',
-        'These parameters have no schema, so an object with camelCase keys needs params() or a Map:',
-        '  Untyped.Specified.allowed?/1: arg1',
         'A @spec for one of these functions would help the most:',
         '  Untyped.Specified.setting/1 (called by 2 of them)',
-        '3 of 3 parameters and 3 of 5 results have a type without unknown.',
         '',
       ])
     })

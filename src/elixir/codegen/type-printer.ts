@@ -66,10 +66,10 @@ export function printType(shape: Shape, context: TypeContext): Code {
 }
 
 /**
- * Whether a type contains `unknown`, itself or in a named type. The columns of an Ecto schema do not count, because a
+ * Whether a result contains `unknown`, itself or in a named type. The columns of an Ecto schema do not count, because a
  * function's spec cannot change them, and a `:map` column is within reach of nearly every record.
  */
-export function containsUnknown(root: Shape, position: TypeContext['position']): boolean {
+export function containsUnknown(root: Shape): boolean {
   const reached = new Set([root])
   for (const shape of reached) {
     const parts = descendants(shape)
@@ -77,7 +77,7 @@ export function containsUnknown(root: Shape, position: TypeContext['position']):
     const context: TypeContext = {
       names: { get: () => 'Name' },
       variables: { get: () => 'Name' },
-      position: shape === root ? position : 'declaration',
+      position: shape === root ? 'result' : 'declaration',
       imports: new Set(),
     }
     // An atom or a property can be called `unknown` too.

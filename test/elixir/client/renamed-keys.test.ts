@@ -9,8 +9,6 @@ import {
   t,
   toElixir,
 } from '../../../src/elixir/client/index.ts'
-import { type ModuleApi, type Shape, TERM } from '../../../src/elixir/codegen/shape.ts'
-import { summarize } from '../../../src/elixir/codegen/summary.ts'
 import { print, type Term } from '../../../src/erlang/term/index.ts'
 
 /** Resolves to the argument that Elixir receives. */
@@ -52,21 +50,4 @@ it.each([
   ],
 ])('sends %s', async (_, type, value, expected) => {
   expect(print((await sent(type, value)) as Term)).toBe(expected)
-})
-
-it('has the generator list the parameters without a schema', () => {
-  const id: Shape = { kind: 'scalar', name: 'integer' }
-  const shapes = { id, settings: TERM, attrs: { kind: 'params', items: [] }, typed: { kind: 'params', items: [id] } }
-  const parameters = Object.entries(shapes).map(([name, shape]) => ({ name, shape, isOptional: false }))
-  const signature = { arity: 4, parameters, result: id }
-  const api = {
-    module: 'Elixir.Users',
-    functions: new Map([['save', [signature]]]),
-    untypedCallees: [],
-  }
-
-  expect(summarize([api as unknown as ModuleApi])).toEqual([
-    expect.stringContaining('no schema'),
-    '  Users.save/4: settings, attrs',
-  ])
 })

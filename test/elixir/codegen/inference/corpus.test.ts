@@ -161,14 +161,12 @@ it('suggests only specs that help twice', async () => {
   ])
 })
 
-it('counts no result that contains unknown, and lists them all only on request', { timeout: 240_000 }, async () => {
+it('lists all results that contain unknown only on request', { timeout: 240_000 }, async () => {
   const modules = [moduleOf('Writes')]
   const apis = await readModules(call, modules, { infer: true })
   const signatures = signaturesIn(await generate(call, modules, true))
   const untyped = new Set(signatures.filter((it) => /Promise<.*unknown/.test(it)).map((it) => it.split(/[(<]/)[0])).size
-  const total = apis[0]?.functions.size ?? 0
 
-  expect(summarize(apis).at(-1)).toContain(`${total - untyped} of ${total} results`)
   expect(summarize(apis)).toContain(`  and ${untyped - 5} more (--verbose lists them)`)
   expect(summarize(apis, { verbose: true }).filter((line) => /^ .*\/\d$/.test(line))).toHaveLength(untyped)
 })
