@@ -1,37 +1,14 @@
 // What the generator knows about types and functions, independently of how Elixir and TypeScript write them.
-import type { Precision } from '../client/calendar.ts'
+import type { Precision, Type, t } from '../client/index.ts'
 
-/** The types without parts, named as in `t`. */
-export type ScalarName =
-  | 'atom'
-  /** An integer that can exceed 2^53. */
-  | 'bigInteger'
-  | 'binary'
-  | 'boolean'
-  | 'bytes'
-  | 'changeset'
-  | 'chardata'
-  | 'charlist'
-  | 'data'
-  | 'date'
-  | 'decimal'
-  | 'exception'
-  | 'float'
-  | 'fun'
-  | 'integer'
-  | 'iodata'
-  | 'json'
-  | 'never'
-  | 'number'
-  /** Any value. Unlike `term`, it does not absorb the atoms in its union, which are converted as atoms. */
-  | 'other'
-  | 'pid'
-  | 'port'
-  | 'range'
-  | 'reference'
-  | 'string'
-  | 'term'
-  | 'uri'
+/** The members of `t` that are types themselves, rather than functions that build one. */
+type ConverterName = { [Name in keyof typeof t]: (typeof t)[Name] extends Type ? Name : never }[keyof typeof t]
+
+/**
+ * The types without parts. `other` is any value, but unlike `term`, it does not absorb the atoms in its union, which are
+ * converted as atoms.
+ */
+export type ScalarName = ConverterName | 'never' | 'other'
 
 export interface Field {
   /** The Elixir name. */
