@@ -66,9 +66,6 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
   if (this instanceof EventEmitter && kind.withBlockingConnection) {
     this.on('paused', () => backend.emit(WORKER_PAUSED, true))
     this.on('resumed', () => backend.emit(WORKER_PAUSED, false))
-    this.on('failed', (job: MinimalJob | undefined, error: unknown) => {
-      connection.client.then((client) => client.explainFailure(name, job?.id, error)).catch(() => {})
-    })
     this.once('closing', () => backend.emit(WORKER_CLOSING))
   }
   if (this instanceof EventEmitter && role !== undefined) {

@@ -12,7 +12,6 @@ import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
 import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
-import { explainSandboxTimeout, isSandbox } from './sandbox.ts'
 import { type LongPoll, type QueueReply, type QueueRequest, QueueServer, type ServerHost } from './server.ts'
 import { WorkerNames } from './worker-names.ts'
 
@@ -51,6 +50,9 @@ const FAILOVER_ALLOWANCE_MS = 30_000
 
 /** How long to wait for a majority of the members before logging a warning. */
 const MISSING_MEMBERS_WARNING_MS = 10_000
+
+/** The scripts in which BullMQ runs sandboxed processors, as a child process or a worker thread. */
+const SANDBOX_SCRIPT = /[\\/]bullmq[\\/]dist[\\/](cjs|esm)[\\/]classes[\\/]main(-worker)?\.js$/
 
 interface UnsentRequest extends SizedRequest {
   readonly isWorker: boolean
@@ -107,7 +109,9 @@ export class QueueClient {
     this.names = new WorkerNames(node)
 
     const { members } = this.#storeOptions
-    const serves = options.serve ?? (!isSandbox() && (members?.includes(node.name) ?? true))
+    // BullMQ starts one sandbox per concurrent job and kills it without warning, so it should not hold a replica.
+    const isSandbox = SANDBOX_SCRIPT.test(process.argv[1] ?? '')
+    const serves = options.serve ?? (!isSandbox && (members?.includes(node.name) ?? true))
     const memberScope = node.pg(MEMBERS_SCOPE)
     if (members === undefined && serves) {
       this.replicated = this.#serveUnlessMembersExist(memberScope).catch((err) => {
@@ -237,12 +241,6 @@ export class QueueClient {
       { queue },
       `a worker of ${queue} is closing without a reply from the queues. ${outcome}. Check that ${check}`,
     )
-  }
-
-  /** Logs why a job has failed, if the cause lies with the queues rather than the job. */
-  explainFailure(queue: string, jobId: string | undefined, error: unknown): void {
-    const cause = explainSandboxTimeout(errorMessage(error))
-    if (cause !== undefined) this.node.logger.warn({ queue, jobId }, `job ${jobId} of ${queue} failed: ${cause}`)
   }
 
   #sendPending(): void {

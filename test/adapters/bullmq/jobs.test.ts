@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { processGauge } from '../../../src/engines/embedded/memory-gauge.ts'
-import { QueueNodes, WAIT } from './queue-nodes.ts'
+import { QueueNodes } from './queue-nodes.ts'
 
 it('a job works when it is wrapped in a Proxy', async () => {
   await using nodes = await QueueNodes.create()
@@ -8,17 +8,6 @@ it('a job works when it is wrapped in a Proxy', async () => {
   const job = new Proxy(await queue.add('mail', {}), {})
   await job.updateProgress(50)
   expect([await job.log('sent'), await job.getState()]).toEqual([1, 'waiting'])
-})
-
-it("the log explains why BullMQ's sandbox has failed a job", async () => {
-  await using nodes = await QueueNodes.create()
-  const { queue, work } = await nodes.start('a')
-  work(() => Promise.reject(new Error('TimeoutError: getChildrenValues timed out in (5000ms)')))
-  await queue.add('mail', {})
-  await expect.poll(() => queue.getFailedCount(), WAIT).toBe(1)
-  await expect
-    .poll(() => nodes.cluster.lines('warn', 'sandbox').join())
-    .toMatch(/getChildrenValues.*failover.*attempts/)
 })
 
 it("the events of a removed job count toward the stores' memory limit", async () => {
