@@ -48,8 +48,6 @@ export type QueueReply =
   | readonly [result: unknown]
   | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
 
-/** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
-const JOB_COUNT_WARNING = 100_000
 /** The interval between sweeps for expired data. */
 const SWEEP_INTERVAL_MS = 5_000
 
@@ -119,7 +117,6 @@ export class QueueServer implements ServiceInstance {
   readonly #monitor: QueueMonitor
   readonly #waits = new Map<string, () => void>()
   readonly #removeListeners: () => void
-  #nextWarningAt = JOB_COUNT_WARNING
 
   private constructor(host: ServerHost, state: ServiceState, queues: Queues, context: ServiceContext) {
     const { node } = host
@@ -283,22 +280,11 @@ export class QueueServer implements ServiceInstance {
   /** Runs the periodic work until `signal` aborts. */
   async #maintain(signal: AbortSignal): Promise<never> {
     for (;;) {
-      this.#warnAboutJobCount()
       this.#warnAboutLostEvents()
       this.#monitor.check()
       await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
       await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
     }
-  }
-
-  #warnAboutJobCount(): void {
-    let jobs = 0
-    for (const queue of this.#queues.all) jobs += queue.jobs.size
-    if (jobs < this.#nextWarningAt) return
-
-    this.#nextWarningAt = jobs * 2
-    const advice = 'if most of them have finished, set `removeOnComplete` and `removeOnFail`'
-    this.#node.logger.warn({ jobs }, `the queues keep ${jobs} jobs in memory: ${advice}`)
   }
 
   #warnAboutLostEvents(): void {
