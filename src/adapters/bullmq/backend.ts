@@ -15,6 +15,7 @@ import type {
 } from 'bullmq'
 import { errorMessage, hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
+import { deferred } from '../../base/wait.ts'
 import { type Connection, connect, type TsunagiConnection } from './connection.ts'
 import { identifyJobsOf, SEND_FOR_JOB } from './job-identity.ts'
 import { type Consumer, closeAtLeave } from './leave.ts'
@@ -57,29 +58,10 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
 export const createTsunagiBackend = function (this: unknown, name, opts, kind = {}) {
   const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
-  const connection = connect(given.connection)
-  const backend = new TsunagiBackendImpl(connection, name, given.prefix ?? 'bull', role)
-
-  if (this instanceof EventEmitter) identifyJobsOf(this)
-
-  // BullMQ does not tell a backend that its worker is paused or closing, but it calls the factory as a method of the worker.
-  if (this instanceof EventEmitter && kind.withBlockingConnection) {
-    this.on('paused', () => backend.emit(WORKER_PAUSED, true))
-    this.on('resumed', () => backend.emit(WORKER_PAUSED, false))
-    this.once('closing', () => backend.emit(WORKER_CLOSING))
-  }
-  if (this instanceof EventEmitter && role !== undefined) {
-    const finished = new Promise<void>((resolve) => backend.once(BACKEND_CLOSING, resolve))
-    const register = ({ node }: QueueClient): void =>
-      closeAtLeave(this as unknown as Consumer, role !== 'reader', node, finished)
-    connection.client.then(register).catch(() => {})
-  }
-  return backend
+  // BullMQ calls the factory as a method of the queue or worker.
+  const owner = this instanceof EventEmitter ? this : undefined
+  return new TsunagiBackendImpl(connect(given.connection), name, given.prefix ?? 'bull', role, owner)
 } satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as unknown as TsunagiBackendFactory
-
-const WORKER_PAUSED = Symbol('worker paused')
-const WORKER_CLOSING = Symbol('worker closing')
-const BACKEND_CLOSING = Symbol('backend closing')
 
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const ADAPTED_OPERATIONS = [
@@ -111,6 +93,8 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
   /** In-flight requests, which must complete before a node owned by this backend leaves the cluster. */
   readonly #inFlight = new Set<Promise<unknown>>()
   readonly #workerRequests = new WorkerRequests()
+  /** Resolves as soon as `close()` is called. */
+  readonly #finished = deferred()
   #waits = new AbortController()
   #isClosed = false
   /** The event id from which an event reader starts. */
@@ -119,7 +103,7 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
   #caller: JobIdentity | undefined
 
   /** Use {@link createTsunagiBackend}. */
-  constructor(connection: Connection, name: string, prefix: string, role?: Role) {
+  constructor(connection: Connection, name: string, prefix: string, role?: Role, owner?: EventEmitter) {
     super()
     this.setMaxListeners(0)
     this.qualifiedName = `${prefix}:${name}`
@@ -127,14 +111,28 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     this.#prefix = prefix
     this.#connection = connection
     if (role !== 'reader') this.#worker = role
-    // A backend that is closed, or whose node has failed to start, has nothing to announce.
-    this.on(WORKER_PAUSED, (isPaused: boolean) => this.#announcePause(isPaused).catch(() => {}))
-    this.once(WORKER_CLOSING, () => this.#limitRequests().catch(() => {}))
     this.#ready = this.#workerRequests.track(this.#prepare(role))
     this.#ready.then(
       () => this.emit('ready'),
       (error) => !this.#isClosed && this.emit('error', error),
     )
+    if (owner !== undefined) this.#attach(owner, role)
+  }
+
+  /** BullMQ tells a backend neither which job makes a request, nor that its worker is paused or closing. */
+  #attach(owner: EventEmitter, role: Role): void {
+    identifyJobsOf(owner)
+    if (role === undefined) return
+
+    // A backend that is closed, or whose node has failed to start, has nothing to announce or register.
+    if (role !== 'reader') {
+      owner.on('paused', () => this.#announcePause(true).catch(() => {}))
+      owner.on('resumed', () => this.#announcePause(false).catch(() => {}))
+      owner.once('closing', () => this.#limitRequests().catch(() => {}))
+    }
+    this.#connection.client
+      .then(({ node }) => closeAtLeave(owner as unknown as Consumer, role !== 'reader', node, this.#finished.promise))
+      .catch(() => {})
   }
 
   async #prepare(role: Role): Promise<void> {
@@ -229,7 +227,7 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
 
   async #close(): Promise<void> {
     this.#isClosed = true
-    this.emit(BACKEND_CLOSING)
+    this.#finished.resolve()
     this.#workerRequests.close()
     this.#waits.abort()
     const client = await this.#connection.client.catch(() => undefined)
