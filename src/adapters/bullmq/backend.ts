@@ -1,15 +1,11 @@
 import { EventEmitter } from 'node:events'
 import type {
   BackendFactory,
-  FinishedStatus,
   IQueueBackend,
   JobJson,
-  JobsOptions,
   KeysMap,
-  MinimalJob,
   QueueBaseOptions,
   RedisQueueBackend,
-  RetryOptions,
   StreamReadRaw,
   WorkerOptions,
 } from 'bullmq'
@@ -37,6 +33,8 @@ type FactoryOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerO
 
 /** The user of a backend: a `Worker` (its options), `QueueEvents` (`'reader'`) or any other class (undefined). */
 type Role = WorkerSettings | 'reader' | undefined
+
+type Finishing = Promise<OperationResult<'finish'>>
 
 /** BullMQ treats this message as a lost connection, and does not report it as an error. */
 const CONNECTION_CLOSED = 'Connection is closed.'
@@ -324,26 +322,13 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     return added.map((it) => ('error' in it ? [toQueueError(it), it.code] : [null, it.id]))
   }
 
-  moveToCompleted<T, R, N extends string>(
-    job: MinimalJob<T, R, N>,
-    value: R,
-    keep: JobsOptions['removeOnComplete'],
-    token: string,
-    fetchNext: boolean,
-  ): ReturnType<IQueueBackend['moveToCompleted']> {
+  moveToCompleted(...[job, value, keep, token, fetchNext]: Parameters<IQueueBackend['moveToCompleted']>): Finishing {
     const result = JSON.stringify(value) ?? 'null'
     const kept = job.opts.removeOnComplete ?? keep
     return this.#execute('finish', job.id ?? '', 'completed', result, kept, token, fetchNext)
   }
 
-  moveToFailed<T, R, N extends string>(
-    job: MinimalJob<T, R, N>,
-    reason: string,
-    keep: JobsOptions['removeOnFail'],
-    token: string,
-    fetchNext: boolean,
-    fields?: Record<string, unknown>,
-  ): ReturnType<IQueueBackend['moveToFailed']> {
+  moveToFailed(...[job, reason, keep, token, fetchNext, fields]: Parameters<IQueueBackend['moveToFailed']>): Finishing {
     const result = reason === undefined ? 'null' : reason
     const kept = job.opts.removeOnFail ?? keep
     return this.#execute('finish', job.id ?? '', 'failed', result, kept, token, fetchNext, fields)
@@ -353,11 +338,7 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     return (await this.#wait(seconds * 1000)) as Marker | null
   }
 
-  retryFinishedJob<T, R, N extends string>(
-    job: MinimalJob<T, R, N>,
-    state: FinishedStatus,
-    opts?: RetryOptions,
-  ): Promise<void> {
+  retryFinishedJob(...[job, state, opts]: Parameters<IQueueBackend['retryFinishedJob']>): Promise<void> {
     return this.#execute('retryFinishedJob', job.id ?? '', state, opts)
   }
 
@@ -366,7 +347,7 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
     await this.#execute('retryJob', ...args)
   }
 
-  async updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {
+  async updateData(...[job, data]: Parameters<IQueueBackend['updateData']>): Promise<void> {
     await this.#execute('updateData', job.id ?? '', JSON.stringify(data))
   }
 
