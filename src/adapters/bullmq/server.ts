@@ -17,7 +17,7 @@ import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
 import { QueueError, QueueOperation, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
 import { Queues } from './queues/queues.ts'
-import { type QueueSteps, runInSlices } from './queues/steps.ts'
+import { runInSlices } from './queues/steps.ts'
 import { readEvents, waitForJob } from './queues/waiting.ts'
 import { restartJobsOf, withNext, withoutNext } from './queues/working.ts'
 
@@ -267,23 +267,13 @@ export class QueueServer implements ServiceInstance {
     }
   }
 
-  /** Stores the changes of each step before the next step runs. */
-  *#persistEachStep<Result>(steps: QueueSteps<Result>): QueueSteps<Result> {
-    for (;;) {
-      const step = steps.next()
-      this.#persist()
-      if (step.done) return step.value
-      yield
-    }
-  }
-
   /** Runs the periodic work until `signal` aborts. */
   async #maintain(signal: AbortSignal): Promise<never> {
     for (;;) {
       this.#warnAboutLostEvents()
       this.#monitor.check()
       await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
-      await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
+      await runInSlices(this.#queues.sweep(), signal, () => this.#persist())
     }
   }
 
