@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
 import { ONLY_FOR_SERVICE, WRITES_ONLY_STATE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { Pending } from '../../base/pending.ts'
 import { explainStall } from '../../base/process-stall.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
@@ -56,8 +57,7 @@ const SANDBOX_SCRIPT = /[\\/]bullmq[\\/]dist[\\/](cjs|esm)[\\/]classes[\\/]main(
 
 interface UnsentRequest extends SizedRequest {
   readonly isWorker: boolean
-  readonly settle: (reply: QueueReply) => void
-  readonly fail: (error: unknown) => void
+  readonly reply: Pending<QueueReply>
 }
 
 interface SendOptions {
@@ -206,16 +206,10 @@ export class QueueClient {
   }
 
   #submit(name: OperationName, request: string, timeoutMs: number, isWorker: boolean): Promise<QueueReply> {
-    const { clock } = this.node
     return new Promise((resolve, reject) => {
-      const onTimeout = (): void => reject(this.#timeoutError(timeoutMs))
-      const timer = timeoutMs === Number.POSITIVE_INFINITY ? undefined : clock.after(timeoutMs, onTimeout)
-      const settle = (reply: QueueReply): void => {
-        timer?.cancel()
-        resolve(reply)
-      }
-      const pending = { name, request, isWorker, settle, fail: reject }
-      if (this.#pending.push(pending) === 1) setImmediate(() => this.#sendPending())
+      const reply = new Pending(resolve, reject)
+      reply.expireAfter(timeoutMs, this.node.clock, () => reply.reject(this.#timeoutError(timeoutMs)))
+      if (this.#pending.push({ name, request, isWorker, reply }) === 1) setImmediate(() => this.#sendPending())
     })
   }
 
@@ -255,14 +249,14 @@ export class QueueClient {
       const replies = JSON.parse(await this.#call(`[${requests}]`, Number.POSITIVE_INFINITY)) as QueueReply[]
 
       const settle = (workers: boolean): void => {
-        for (const [i, it] of batch.entries()) if (it.isWorker === workers) it.settle(replies[i] as QueueReply)
+        for (const [i, it] of batch.entries()) if (it.isWorker === workers) it.reply.resolve(replies[i] as QueueReply)
       }
       settle(false)
       // Reply to workers last, so that code that awaits `add` resumes before a worker in the same process starts the
       // job.
       setImmediate(settle, true)
     } catch (error) {
-      for (const { fail } of batch) fail(error)
+      for (const { reply } of batch) reply.reject(error)
     }
     // Wait one turn, so that the next batch includes the requests of the workers that just got a reply.
     setImmediate(() => {
