@@ -248,10 +248,12 @@ export class TsunagiBackendImpl extends Operations implements IQueueBackend {
   async reconnectBlocking(): Promise<void> {}
 
   async #limitRequests(): Promise<void> {
-    const client = await this.#connection.client
+    const { node } = await this.#connection.client
     if (this.#isClosed) return
-    this.#workerRequests.limit(client.node.clock, () => {
-      client.warnOfAbandonedRequests(this.#name)
+    this.#workerRequests.limit(node.clock, () => {
+      const problem = `a worker of ${this.#name} is closing without a reply from the queues`
+      const advice = 'If it had unfinished jobs, they will run again. Check that their store is available'
+      node.logger.warn({ queue: this.#name }, `${problem}. ${advice}`)
       return new Error(CONNECTION_CLOSED)
     })
   }

@@ -223,20 +223,6 @@ export class QueueClient {
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }
 
-  /** Explains why a closing worker has given up on its requests. */
-  warnOfAbandonedRequests(queue: string): void {
-    const { members } = this.#storeOptions
-    const check =
-      members === undefined
-        ? 'their store is available'
-        : `a majority of the members (${members.join(', ')}) is running`
-    const outcome = 'If it had unfinished jobs, they will run again'
-    this.node.logger.warn(
-      { queue },
-      `a worker of ${queue} is closing without a reply from the queues. ${outcome}. Check that ${check}`,
-    )
-  }
-
   #sendPending(): void {
     if (this.#isBatchInFlight || this.#pending.length === 0) return
     void this.#sendBatch(this.#pending.splice(0, countFitting(this.#pending)))
