@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { describeLinks, summarizeLinks } from '../../src/cli/status-links.ts'
+import { describeLinks, summarizeLinks } from '../../src/cli/status.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { LinkView } from '../../src/observe/schema/view.ts'
 import { Cluster } from '../support/cluster.ts'
