@@ -13,7 +13,7 @@ import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
 import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
-import { type LongPoll, type QueueReply, type QueueRequest, QueueServer, type ServerHost } from './server.ts'
+import { type LongPoll, type QueueReply, type QueueRequest, QueueServer } from './server.ts'
 import { WorkerNames } from './worker-names.ts'
 
 /** Options for the store that holds the queues. */
@@ -137,13 +137,7 @@ export class QueueClient {
 
   #serve(): { service: Service; store: Store } {
     const store = this.#openStore()
-    const host: ServerHost = {
-      node: this.node,
-      store,
-      isDurable: store.engine !== 'mesh' || store.directory !== undefined,
-      workerNodes: (queueKey) => this.names.workerNodes(queueKey),
-      countPausedWorkers: (queueKey) => this.names.countPausedWorkers(queueKey),
-    }
+    const host = { node: this.node, store, names: this.names }
     const start: StartService = (state, context) => QueueServer.start(host, state, context)
     const service = store.service(SERVICE_NAME, Object.assign(start, { [WRITES_ONLY_STATE]: true }))
     return { service, store }

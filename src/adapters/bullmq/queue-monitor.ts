@@ -1,7 +1,10 @@
-import type { BuiltInCondition, Conditions } from '../../base/conditions.ts'
+import type { BuiltInCondition } from '../../base/conditions.ts'
 import { type QueueCounts, queueCounters } from '../../base/queue-counts.ts'
+import type { TsunagiNode } from '../../index.ts'
+import type { Store } from '../../store/index.ts'
 import type { Queue } from './queues/queue.ts'
 import type { Queues } from './queues/queues.ts'
+import type { WorkerNames } from './worker-names.ts'
 
 const FAILING_JOBS = 'failing-queue'
 const BACKLOG = 'queue-backlog'
@@ -30,12 +33,12 @@ const DRAINING_SHARE = 0.9
 /** A job that has run this much longer than any failed attempt may be about to succeed. */
 const LONG_JOB_MARGIN_MS = 2000
 
-/** What the monitor needs from the process that serves the queues. */
-interface QueueMonitorHost {
-  readonly node: { readonly conditions: Conditions }
-  readonly store: object
-  workerNodes(queueKey: string): readonly string[]
-  countPausedWorkers(queueKey: string): number
+/** What all queue servers of one process share. */
+export interface ServerHost {
+  readonly node: TsunagiNode
+  /** The store that holds the queues. */
+  readonly store: Store
+  readonly names: WorkerNames
 }
 
 /** A queue at the previous check. */
@@ -49,12 +52,12 @@ interface Sample {
 
 /** Reports queues that make no progress as conditions of the node, and provides the dashboard's job counts. */
 export class QueueMonitor {
-  readonly #host: QueueMonitorHost
+  readonly #host: ServerHost
   readonly #queues: Queues
   readonly #count = (): QueueCounts[] => Array.from(this.#queues.all, countJobs)
   #samples = new Map<string, Sample>()
 
-  constructor(host: QueueMonitorHost, queues: Queues) {
+  constructor(host: ServerHost, queues: Queues) {
     this.#host = host
     this.#queues = queues
     queueCounters.set(host.store, this.#count)
@@ -120,9 +123,9 @@ export class QueueMonitor {
   #explainWaiting(queue: Queue, before: Sample | undefined, isGrowing: boolean): keyof typeof WAITING | undefined {
     const { activity, isPaused, key, limiter, lists, waitingCount } = queue
     if (waitingCount === 0 || isPaused) return undefined
-    const workers = this.#host.workerNodes(key).length
+    const workers = this.#host.names.workerNodes(key).length
     if (workers === 0) return 'queue-without-worker'
-    if (this.#host.countPausedWorkers(key) >= workers) return 'queue-with-paused-workers'
+    if (this.#host.names.countPausedWorkers(key) >= workers) return 'queue-with-paused-workers'
     // The server does not keep a worker's limit, so any open rate limit window may be what holds the jobs back.
     if (limiter.until > this.#queues.now()) return undefined
     if (lists.active.size > 0) return isGrowing ? BACKLOG : undefined

@@ -3,16 +3,10 @@ import { serviceHeapBytes } from '../../base/heap.ts'
 import { pause } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
-import {
-  type ServiceContext,
-  type ServiceInstance,
-  type ServiceState,
-  type Store,
-  withReplayToken,
-} from '../../store/index.ts'
+import { type ServiceContext, type ServiceInstance, type ServiceState, withReplayToken } from '../../store/index.ts'
 import { unchanged } from '../../store/services/reply-wrappers.ts'
 import { ClientMonitor, clientNode } from './clients.ts'
-import { QueueMonitor } from './queue-monitor.ts'
+import { QueueMonitor, type ServerHost } from './queue-monitor.ts'
 import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
 import { QueueError, QueueOperation, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
@@ -65,18 +59,6 @@ const GROWING_OPERATIONS: ReadonlySet<OperationName> = new Set([
   'addJobScheduler',
   'addLog',
 ])
-
-/** What all queue servers of one process share. */
-export interface ServerHost {
-  readonly node: TsunagiNode
-  /** The store that holds the queues. */
-  readonly store: Store
-  /** Whether the jobs are stored in a directory or a server, and so outlive all processes. */
-  readonly isDurable: boolean
-  /** The nodes that run a worker for a queue. */
-  workerNodes(queueKey: string): readonly string[]
-  countPausedWorkers(queueKey: string): number
-}
 
 /** Returns the part of a reply that is stored for replay. Read-only requests store nothing, since they can be rerun. */
 function toReplayRecord(name: OperationName, reply: QueueReply): QueueReply | 0 {
@@ -152,7 +134,7 @@ export class QueueServer implements ServiceInstance {
 
     await runInSlices(queues.restore(state.entries<string>()), signal)
     const [anyQueue] = queues.all
-    if (!host.isDurable && anyQueue === undefined) {
+    if (host.store.engine === 'mesh' && host.store.directory === undefined && anyQueue === undefined) {
       logger.warn(
         {},
         'jobs are kept only in memory, and are lost when the last replica exits: set `directory` or TSUNAGI_STORE to persist them',
@@ -310,7 +292,7 @@ export class QueueServer implements ServiceInstance {
       if (!queue.lists.active.slice().some((job) => job.client === client)) continue
 
       const fields = { client, queue: queue.key }
-      if (isLastCopy && this.#host.workerNodes(queue.key).includes(this.#node.name)) {
+      if (isLastCopy && this.#host.names.workerNodes(queue.key).includes(this.#node.name)) {
         const reason = 'a job may have crashed it, and this process has the last copy of a store'
         logger.warn(
           fields,

@@ -11,13 +11,13 @@ function setUp() {
     reportFailure: ({ kind }: { kind: string }) => reported.add(kind),
     clear: (kind: string) => reported.delete(kind),
   }
-  const host = { node: { conditions } as never, store: {}, workerNodes: () => workers, countPausedWorkers: () => 0 }
-  const monitor = new QueueMonitor(host, world.queues)
+  const names = { workerNodes: () => workers, countPausedWorkers: () => 0 }
+  const monitor = new QueueMonitor({ node: { conditions }, store: {}, names } as never, world.queues)
   const check = (): string => {
     monitor.check()
     return [...reported].join()
   }
-  return { check, host, monitor, reported, workers, world }
+  return { check, monitor, names, reported, workers, world }
 }
 
 it('reports one reason for waiting jobs at a time, and withdraws it when the server closes', () => {
@@ -85,9 +85,9 @@ it("keeps its successor's job counts when it closes late", () => {
 })
 
 it('blames paused workers only if all are paused, and withdraws the reports of a deleted queue', () => {
-  const { check, host, workers, world } = setUp()
+  const { check, names, workers, world } = setUp()
   world.add()
-  host.countPausedWorkers = () => 1
+  names.countPausedWorkers = () => 1
   const kinds = ['a@host', 'b@host'].map((node) => workers.push(node) && check())
   expect(kinds).toEqual(['queue-with-paused-workers', 'queue-with-idle-workers'])
   world.do('pause', true)
