@@ -2,7 +2,7 @@
 // a `Job` object can then lead to an unrelated job. BullMQ passes only that id to a backend, so the jobs are given a
 // backend that adds the rest.
 import type { Job, JobJson, MinimalQueue } from 'bullmq'
-import { hasAutomaticId, type JobIdentity } from './queues/job-ids.ts'
+import { hasAutomaticId, type JobIdentity } from './queues/job.ts'
 
 /** Runs `send`, and adds the identity to the request that it makes synchronously. */
 export const SEND_FOR_JOB = Symbol('send for job')

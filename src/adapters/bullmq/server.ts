@@ -7,7 +7,7 @@ import { type ServiceContext, type ServiceInstance, type ServiceState, withRepla
 import { unchanged } from '../../store/services/reply-wrappers.ts'
 import { ClientMonitor, clientNode } from './clients.ts'
 import { QueueMonitor, type ServerHost } from './queue-monitor.ts'
-import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
+import { hasIdentity, type JobIdentity } from './queues/job.ts'
 import { QueueError, QueueOperation, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
 import { Queues } from './queues/queues.ts'

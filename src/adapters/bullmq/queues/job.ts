@@ -123,3 +123,14 @@ export function toListName(type: string): ListName {
 export function isLifo({ opts, priority }: Job): boolean {
   return Boolean(opts.lifo) && !priority
 }
+
+/** What a `Job` object knows about the job that it stands for. */
+export type JobIdentity = readonly [id: string, timestamp: number, name: string]
+
+export function hasIdentity(job: Job, [, timestamp, name]: JobIdentity): boolean {
+  return job.timestamp === timestamp && (job.name ?? '') === name
+}
+
+export function hasAutomaticId({ id, opts }: Pick<Job, 'id' | 'opts'>): boolean {
+  return !opts.jobId && /^[1-9]\d*$/.test(id)
+}

@@ -3,7 +3,6 @@ import { getOrAdd } from '../../../base/maps.ts'
 import { EntryChanges, entryKey } from './entries.ts'
 import { eventBytes, type QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
-import { nextJobId } from './job-ids.ts'
 import { isExpired, Queue } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
 import { EVENT_TTL_MS, StoredEvents } from './stored-events.ts'
@@ -11,6 +10,9 @@ import { parseEntries } from './stored-queues.ts'
 
 /** The default lock duration, in milliseconds. */
 export const DEFAULT_LOCK_MS = 30_000
+
+/** Ids are reserved in blocks, so most jobs need no write for their id. A failover skips the rest of the block. */
+const RESERVED_IDS = 1000
 
 /** Limits on the total size of all queues' events, which contain the jobs' results. */
 export interface EventLimits {
@@ -69,9 +71,17 @@ export class Queues {
     return ++this.#order
   }
 
-  /** Returns a queue's next automatic job id. */
+  /** Returns a queue's next automatic job id. Ids are sequential integers. */
   nextId(queue: Queue): string {
-    return nextJobId(queue, () => this.saveQueue(queue))
+    // A merge of 1.x can have brought in a job with the next id.
+    do queue.lastId++
+    while (queue.jobs.has(`${queue.lastId}`))
+
+    if (queue.lastId > queue.reservedIds) {
+      queue.reservedIds = queue.lastId + RESERVED_IDS - 1
+      this.saveQueue(queue)
+    }
+    return `${queue.lastId}`
   }
 
   saveQueue(queue: Queue): void {

@@ -1,10 +1,11 @@
 import { expect, it } from 'vitest'
-import { hasAutomaticId, hasIdentity, nextJobId } from '../../../../src/adapters/bullmq/queues/job-ids.ts'
+import { hasAutomaticId, hasIdentity } from '../../../../src/adapters/bullmq/queues/job.ts'
 import type { Queue } from '../../../../src/adapters/bullmq/queues/queue.ts'
+import { Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
 
 it('skips the ids that a merge of 1.x has given to jobs', () => {
-  const queue = { lastId: 5, reservedIds: 5, jobs: new Map([['6', {}]]) } as Queue
-  expect(nextJobId(queue, () => {})).toBe('7')
+  const queue = { key: 'bull:mails', lastId: 5, reservedIds: 5, jobs: new Map([['6', {}]]) } as Queue
+  expect(new Queues(Date.now).nextId(queue)).toBe('7')
 })
 
 it('tells automatic ids from chosen ones', () => {
