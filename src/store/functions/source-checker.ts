@@ -3,7 +3,6 @@
 import { types } from 'node:util'
 import { type Expression, type ImportExpression, type Node, type Program, parse, parseExpressionAt } from 'acorn'
 import { analyze } from 'eslint-scope'
-import { setLatest } from '../../base/maps.ts'
 import { type CheckedSource, replaceAt, SOURCE_PREFIX, SOURCE_SUFFIX } from './compile.ts'
 import { FunctionError, hashSource, type SourceProblem, sourceError } from './definition.ts'
 import { isNameHelper } from './name-helper.ts'
@@ -18,9 +17,6 @@ export interface SourceRules {
   readonly globals: readonly string[]
 }
 
-/** The maximum number of cached check results. */
-const MAX_CACHED = 100
-
 /** The maximum number of problems per error, because computing each line number is slow. */
 const MAX_PROBLEMS = 100
 
@@ -31,11 +27,6 @@ const MAX_PROBLEMS = 100
 export class SourceChecker {
   readonly #rules: SourceRules
   readonly #allowedGlobals: ReadonlySet<string>
-  /**
-   * Recently accepted sources, by hash. The loader checks each definition twice: before ordering it and when
-   * installing it.
-   */
-  readonly #cache = new Map<string, CheckedSource>()
 
   constructor(rules: SourceRules) {
     this.#rules = rules
@@ -67,12 +58,7 @@ export class SourceChecker {
   }
 
   #checkedSource(source: string, name: string | undefined): CheckedSource {
-    const hash = hashSource(source)
-    const before = this.#cache.get(hash)
-    if (before !== undefined) return before
-    const checked = { source, hash, imports: this.#checkText(source, name) }
-    setLatest(this.#cache, hash, checked, MAX_CACHED)
-    return checked
+    return { source, hash: hashSource(source), imports: this.#checkText(source, name) }
   }
 
   #checkSize(source: string, name: string | undefined): void {

@@ -79,7 +79,7 @@ it('a source either passes and compiles to one function, or is rejected with its
       try {
         const checked = checker.check(text, 'f')
         // A source that has passed passes again unchanged.
-        expect(checker.check(checked.source)).toBe(checked)
+        expect(checker.check(checked.source)).toEqual(checked)
         expect(typeof compile({ ...checked, name: 'f', modules: new Map() })).toBe('function')
         passed++
       } catch (error) {
