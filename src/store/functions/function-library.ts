@@ -17,7 +17,6 @@ import {
   string,
   withoutNulls,
 } from '../../base/options.ts'
-import { Pending } from '../../base/pending.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
@@ -192,12 +191,11 @@ export class FunctionLibrary {
     if (slot !== undefined) slot.calls++
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
-      return this.#withTimeout(name, options, (signal, limits) => this.#threads.run(what, args, signal, limits))
+      return this.#withTimeout(name, options, (signal) => this.#threads.run(what, args, signal, this.#limits(options)))
     }
 
     const result = fn(...args)
-    if (!isPromiseLike(result)) return result
-    return this.#settle(name, result, options)
+    return isPromiseLike(result) ? this.#withTimeout(name, options, Promise.resolve(result)) : result
   }
 
   /** See `Functions.local`. */
@@ -258,46 +256,28 @@ export class FunctionLibrary {
   }
 
   async #runWhenLoaded(name: string, args: readonly unknown[], options: RunOptions | undefined): Promise<unknown> {
-    await this.#withTimeout(name, options, () => this.settled(name))
+    await this.#withTimeout(name, options, this.settled(name))
     const slot = this.#slots.get(name)
     if (slot?.error !== undefined) throw slot.error
     if (slot !== undefined) return this.run(name, args, options)
     throw new FunctionError('ERR_FUNCTION_MISSING', `there is no function ${JSON.stringify(name)}`, { function: name })
   }
 
-  /**
-   * Like {@link withTimeout}, but does not create an AbortSignal, which nothing could use. This is a hot path, because
-   * many functions are `async`.
-   */
-  #settle(name: string, result: PromiseLike<unknown>, options: RunOptions | undefined): Promise<unknown> {
-    const timeout = options?.timeout ?? this.#options.timeout
-    return new Promise((resolve, reject) => {
-      const pending = new Pending<unknown>(resolve, reject)
-      const onTimeout = (): void => pending.reject(timedOut(name, timeout))
-      pending.expireAfter(timeout, this.#context.clock, onTimeout, { keepAlive: true })
-      pending.abortOn(options?.signal)
-      Promise.resolve(result).then(
-        (value) => pending.resolve(value),
-        (error) => pending.reject(error),
-      )
-    })
+  #limits(options: RunOptions | undefined): RunLimits {
+    return { timeout: options?.timeout ?? this.#options.timeout, clock: this.#context.clock, signal: options?.signal }
   }
 
-  #withTimeout<T>(name: string, options: RunOptions | undefined, work: TimedWork<T>): Promise<T> {
-    const timeout = options?.timeout ?? this.#options.timeout
-    const limits = { timeout, clock: this.#context.clock, signal: options?.signal }
-    return withTimeout(limits, `${describeFunction(name)} did not return`, (signal) => work(signal, limits))
+  #withTimeout<T>(
+    name: string,
+    options: RunOptions | undefined,
+    work: Promise<T> | ((signal: AbortSignal) => Promise<T>),
+  ): Promise<T> {
+    return withTimeout(this.#limits(options), `${describeFunction(name)} did not return`, work)
   }
 }
-
-type TimedWork<T> = (signal: AbortSignal, limits: RunLimits) => Promise<T>
 
 function checkArguments(args: unknown): void {
   if (!Array.isArray(args)) throw new OptionError('args', args, 'an array of arguments')
-}
-
-function timedOut(name: string, timeout: number): TsunagiError {
-  return new TsunagiError('ERR_TIMEOUT', `${describeFunction(name)} did not return within ${Math.round(timeout)} ms`)
 }
 
 /** The `functions` option of a store. */
