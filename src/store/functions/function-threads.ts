@@ -120,14 +120,9 @@ function closedError(): TsunagiError {
 
 /** A call, as it is sent to the thread. */
 export interface ThreadRequest {
-  /** Identifies the function and its source. */
-  readonly key: string
-  /** The function, if the thread has not compiled it yet. */
-  readonly what: Compilable | undefined
+  readonly what: Compilable
   /** The arguments in the External Term Format. */
   readonly args: Uint8Array<ArrayBuffer>
-  /** Whether to drop all compiled functions first. */
-  readonly reset: boolean
 }
 
 /** The thread's reply. */
@@ -140,8 +135,6 @@ export type ThreadReply =
 type Call = Deferred<Term> & { readonly name: string }
 
 const MiB = 1024 * 1024
-/** The size of a thread's cache of compiled functions. A full cache is cleared. */
-const MAX_COMPILED = 1000
 const STACK_MIB = 4
 const YOUNG_GENERATION_MIB = 16
 
@@ -150,7 +143,6 @@ class FunctionThread {
   /** Resolves when the thread can run functions, or has exited. */
   readonly started: Promise<void>
   readonly #worker: Worker
-  readonly #compiled = new Set<string>()
   #call: Call | undefined
   #failure: Error | undefined
   #ended = false
@@ -205,16 +197,9 @@ class FunctionThread {
    */
   run(what: Compilable, args: Uint8Array<ArrayBuffer>): Promise<Term> {
     if (this.#ended) return Promise.reject(this.#exitError(what.name))
-    const key = `${what.hash} ${what.name}`
-    const known = this.#compiled.has(key)
-    const reset = !known && this.#compiled.size >= MAX_COMPILED
-    if (reset) this.#compiled.clear()
-    this.#compiled.add(key)
-
-    const message: ThreadRequest = { key, what: known ? undefined : what, args, reset }
     this.#call = { name: what.name, ...deferred<Term>() }
     this.#worker.ref()
-    this.#worker.postMessage(message, [args.buffer])
+    this.#worker.postMessage({ what, args } satisfies ThreadRequest, [args.buffer])
     return this.#call.promise
   }
 

@@ -4,16 +4,19 @@
  */
 
 import { parentPort } from 'node:worker_threads'
+import { setLatest } from '../../base/maps.ts'
 import { DEFAULT_MESSAGE_LIMITS } from '../../erlang/term/encode-limits.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import { type CompiledFunction, compile } from './compile.ts'
 import { describeThrown, type ThreadReply, type ThreadRequest } from './function-threads.ts'
 
+const MAX_COMPILED = 1000
+
+/** The most recently used functions, by hash and name. */
 const compiled = new Map<string, CompiledFunction>()
 
 parentPort?.on('message', (message: ThreadRequest) => {
-  if (message.reset) compiled.clear()
   void run(message).then((answer) => {
     parentPort?.postMessage(answer, answer.type === 'result' ? [answer.bytes.buffer] : [])
   })
@@ -21,11 +24,12 @@ parentPort?.on('message', (message: ThreadRequest) => {
 
 parentPort?.postMessage('started')
 
-async function run({ key, what, args }: ThreadRequest): Promise<ThreadReply> {
+async function run({ what, args }: ThreadRequest): Promise<ThreadReply> {
   let result: unknown
   try {
-    if (what !== undefined) compiled.set(key, compile(what))
-    const fn = compiled.get(key) as CompiledFunction
+    const key = `${what.hash} ${what.name}`
+    const fn = compiled.get(key) ?? compile(what)
+    setLatest(compiled, key, fn, MAX_COMPILED)
     result = await fn(...(decode(args) as unknown[]))
   } catch (error) {
     return { type: 'thrown', thrown: describeThrown(error) }
