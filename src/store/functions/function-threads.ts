@@ -5,6 +5,7 @@ import { Pending } from '../../base/pending.ts'
 import { threadPrograms } from '../../base/thread-programs.ts'
 import { abortable, type Deferred, deferred, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import { DEFAULT_MESSAGE_LIMITS } from '../../erlang/term/encode-limits.ts'
+import { createError, STANDARD_ERRORS } from '../../erlang/term/error-values.ts'
 import { decode, EncodeError, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Compilable } from './compile.ts'
@@ -250,18 +251,8 @@ export type Thrown =
       readonly cause: Thrown | undefined
     }
   | { readonly kind: 'term'; readonly bytes: Uint8Array }
-  | { readonly kind: 'other'; readonly text: string }
 
 const MAX_CAUSE_DEPTH = 5
-
-const BUILT_IN_ERRORS: Readonly<Record<string, new (message: string) => Error>> = {
-  EvalError,
-  RangeError,
-  ReferenceError,
-  SyntaxError,
-  TypeError,
-  URIError,
-}
 
 /** Converts an exception to plain data. Never throws. */
 export function describeThrown(value: unknown, depth = 0): Thrown {
@@ -269,7 +260,7 @@ export function describeThrown(value: unknown, depth = 0): Thrown {
     if (value instanceof Error) return describeError(value, depth)
     return { kind: 'term', bytes: encodeValue(value as Term, {}, true, DEFAULT_MESSAGE_LIMITS) }
   } catch {
-    return { kind: 'other', text: safeString(value) }
+    return describeError(new Error(`the function threw a value that is not a term: ${safeString(value)}`), depth)
   }
 }
 
@@ -278,15 +269,10 @@ export function describeThrown(value: unknown, depth = 0): Thrown {
  */
 function restoreThrown(thrown: Thrown): unknown {
   if (thrown.kind === 'term') return decode(thrown.bytes)
-  if (thrown.kind === 'other') return new Error(`the function threw a value that is not a term: ${thrown.text}`)
 
-  const { name, message, stack, code, cause } = thrown
-  const make = Object.hasOwn(BUILT_IN_ERRORS, name) ? BUILT_IN_ERRORS[name] : undefined
-  const error = make === undefined ? new Error(message) : new make(message)
-  if (error.name !== name) defineHidden(error, 'name', name)
-  if (stack !== undefined) defineHidden(error, 'stack', stack)
-  if (code !== undefined) Object.assign(error, { code })
-  if (cause !== undefined) defineHidden(error, 'cause', restoreThrown(cause))
+  const Class = STANDARD_ERRORS.find(({ name }) => name === thrown.name) ?? Error
+  const error = createError(Class, { ...thrown, cause: thrown.cause && restoreThrown(thrown.cause) })
+  if (thrown.stack !== undefined) error.stack = thrown.stack
   return error
 }
 
@@ -308,8 +294,4 @@ function safeString(value: unknown): string {
   } catch {
     return typeof value
   }
-}
-
-function defineHidden(error: Error, key: string, value: unknown): void {
-  Object.defineProperty(error, key, { value, writable: true, configurable: true })
 }
