@@ -1,7 +1,7 @@
 import { hasCode, OptionError } from '../../base/errors.ts'
 import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { oneOf, rejectUnknownOptions } from '../../base/options.ts'
-import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
+import { WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
@@ -134,8 +134,6 @@ export class FunctionsImpl implements Functions {
   readonly #keys = new Set<string>()
   /** The engine has not read its directory yet, which may contain definitions. */
   #awaitsDirectory = false
-  /** Promises that resolve on the next change to each key. */
-  readonly #changes = new Map<string, Deferred<void>>()
   /** The checked functions of `call`, by name and then by source. */
   readonly #made = new Map<string, Map<string, FunctionDefinition>>()
 
@@ -335,8 +333,6 @@ export class FunctionsImpl implements Functions {
       this.#context.logger.warn({ function: name, node: source }, message)
     }
 
-    this.#changes.get(key)?.resolve()
-    this.#changes.delete(key)
     return true
   }
 
@@ -366,12 +362,11 @@ export class FunctionsImpl implements Functions {
 
   /** Writes a definition or, if another node has already defined the function, waits for that definition to arrive. */
   async #add(definition: FunctionDefinition, options: DefineOptions = {}): Promise<void> {
-    const put = toPut(definition)
     try {
-      await this.#submit({ ...put, expected: 'absent', isComputed: true }, options)
+      await this.#submit({ ...toPut(definition), expected: 'absent', isComputed: true }, options)
     } catch (error) {
       if (!isConflict(error)) throw error
-      if (!this.has(definition.name)) await this.#nextChange(put.key, options)
+      if (!this.has(definition.name)) await this.#catchUp(options)
     }
   }
 
@@ -396,10 +391,8 @@ export class FunctionsImpl implements Functions {
         return
       } catch (error) {
         if (!isConflict(error) || attempt === MAX_DEFINE_ATTEMPTS) throw error
-        // The loader has a newer definition, which has not arrived here yet.
-        const current = this.#engine.read(put.key)?.version
-        const isUnchanged = current?.equals(entry?.version) ?? entry === undefined
-        if (isUnchanged) await this.#nextChange(put.key, options)
+        // The loader has a newer definition, which may not have arrived here yet.
+        await this.#catchUp(options)
       }
     }
   }
@@ -414,13 +407,6 @@ export class FunctionsImpl implements Functions {
       const { message } = error as Error
       throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: functionName(write.key), cause: error })
     }
-  }
-
-  /** Resolves with the next change of a function on this node. */
-  async #nextChange(key: string, { timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions): Promise<void> {
-    const { promise } = getOrAdd(this.#changes, key, deferred<void>)
-    const limits = { timeout, clock: this.#context.clock, signal }
-    await withTimeout(limits, 'the definition from another node did not arrive', promise)
   }
 
   /** The message names this node, because a loader's refusal is thrown on the node that sent the definition. */

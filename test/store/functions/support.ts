@@ -114,7 +114,7 @@ export class Cluster implements AsyncDisposable {
       read: (key) => member.entries.get(key),
       entries: () => member.entries,
       ready: async () => {},
-      catchUp: async () => {},
+      catchUp: async () => member.lag,
     } as Partial<StoreEngine> as StoreEngine
   }
 }
