@@ -2,7 +2,7 @@ import { errorOrigin } from '../../base/error-origin.ts'
 import { errorMessageWithName } from '../../base/errors.ts'
 import { FailureStreak } from '../../base/failure-streak.ts'
 import { LogThrottle } from '../../base/log-throttle.ts'
-import { getOrAdd, setLatest } from '../../base/maps.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { describeError, isRegisteredError } from '../../calls/protocol/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../../calls/provider/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../../store/stalled-work.ts'
@@ -26,7 +26,6 @@ const UNKNOWN_TASK_LOG_INTERVAL_MS = 60_000
 const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
-const MAX_FAILING_ALARMS = 1000
 
 /** An actor is overloaded if this many calls are queued, and the first of them has waited this long. */
 const BACKLOG = { calls: 10, waitMs: 2000 }
@@ -55,8 +54,6 @@ export class ActorProblems {
   readonly #hookFailures = new Map<string, FailureStreak>()
   /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
   readonly #exclusiveErrors = new WeakSet<object>()
-  /** When each alarm first failed, by address. */
-  readonly #firstFailedAt = new Map<string, number>()
 
   constructor(environment: HostEnvironment) {
     this.#environment = environment
@@ -188,7 +185,6 @@ export class ActorProblems {
   }
 
   #alarmFailed(address: string, attempt: number, error: unknown): void {
-    const age = this.#failingFor(address, attempt)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
     this.#environment.node.conditions.report({
       kind: FAILING_ALARM,
@@ -197,7 +193,6 @@ export class ActorProblems {
       reason: `attempt ${attempt}`,
       error,
       advice: 'Fix the error that onAlarm() throws. The stack trace is in the node log.',
-      age,
       after: 0,
       ttl: FAILING_ALARM_TTL_MS,
     })
@@ -217,7 +212,6 @@ export class ActorProblems {
   }
 
   alarmRecovered(address: string): void {
-    this.#firstFailedAt.delete(address)
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
   }
 
@@ -237,14 +231,6 @@ export class ActorProblems {
     const message = `the class defines no task ${name} on any host, so the task waits`
     const advice = 'To discard such tasks, define it with an empty function'
     this.#log('warn', address, `unknown ${name}`, UNKNOWN_TASK_LOG_INTERVAL_MS, `${message}. ${advice}`)
-  }
-
-  /** Records a failure, and returns the time since the first one. */
-  #failingFor(subject: string, attempt: number): number {
-    const now = this.#environment.clock.now()
-    const firstAt = attempt === 1 ? now : (this.#firstFailedAt.get(subject) ?? now)
-    setLatest(this.#firstFailedAt, subject, firstAt, MAX_FAILING_ALARMS)
-    return now - firstAt
   }
 
   #log(level: 'warn' | 'error', address: string, kind: string, intervalMs: number, message: string, data = {}): void {

@@ -5,7 +5,7 @@ import { defineTask } from '../../../src/index.ts'
 import { range } from '../hosts.ts'
 import { ADDRESS, fail, startLoneHost } from '../lone-host.ts'
 
-it('reports an alarm from its third failure until it is canceled, with the age of the current series', async () => {
+it('reports an alarm from its third failure until it is canceled', async () => {
   const { call, conditions, deliver, pass, settle } = startLoneHost({ onAlarm: fail })
   async function failThrice(): Promise<unknown[]> {
     const reports: string[][] = []
@@ -19,9 +19,9 @@ it('reports an alarm from its third failure until it is canceled, with the age o
     return reports
   }
 
-  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 0']])
+  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 2000']])
   await call((self) => self.setAlarm(null))
-  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 3000']])
+  expect(await failThrice()).toEqual([[], [], ['failing-alarm since 5000']])
 })
 
 describe('a call that joins a long queue', () => {
