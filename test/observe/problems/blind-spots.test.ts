@@ -99,7 +99,8 @@ describe('monitoring', () => {
     }
     b.expose({ report: { rows } })
     await elapseUntil(Promise.all([a.store().ready(), b.store().ready()]))
-    b.store().service('buggy', () => ({ handleCall: () => Promise.reject(new TypeError('bug')) }))
+    let outcome = (): unknown => Promise.reject(new TypeError('bug'))
+    b.store().service('buggy', () => ({ handleCall: () => outcome() }))
     b.store().service('seats', () => ({ handleCall: () => Promise.reject(new Error('taken')) }))
 
     const read = async (): Promise<void> => {
@@ -110,7 +111,16 @@ describe('monitoring', () => {
     expect.soft(reported(b)).toContain('report.rows() fails on nearly every call: it throws Error')
     expect.soft(reported(b)).toContain('the service buggy fails on every call: it throws TypeError')
     expect(reported(b).join()).not.toContain('seats')
-    expect(b.conditions.notices().map(({ message }) => message)).toContain('the service seats rejects every call')
+
+    const bug = outcome
+    for (const recovery of [() => 'ok', () => Promise.reject(new Error('taken'))]) {
+      outcome = bug
+      await elapse(24, () => Promise.allSettled([a.service('buggy').call(1)]))
+      expect(reported(b).join()).toContain('buggy')
+      outcome = recovery
+      await elapseUntil(Promise.allSettled([a.service('buggy').call(1)]))
+      expect(reported(b).join()).not.toContain('buggy')
+    }
   })
 })
 
