@@ -16,6 +16,7 @@ import {
   rejectUnknownOptions,
   withDefaults,
 } from '../base/options.ts'
+import { sharedListener } from '../base/process-events.ts'
 import { setImmediate } from '../base/timers.ts'
 import { abortable, until, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/caller/rpc-proxy.ts'
@@ -61,7 +62,6 @@ import type { Supervisor } from '../erlang/process/supervisor/supervisor.ts'
 import { type Atom, atom, type Pid, type Sendable, type Term } from '../erlang/term/index.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../erlang/term/json-values.ts'
 import { withdrawNode } from './core-shutdown.ts'
-import { warnOfEarlyExit } from './early-exit.ts'
 import { checkServers, drainAtLeave, followHttpSockets } from './http-drain.ts'
 import type { LinkInfo, LocalNode } from './local-node.ts'
 import type { NodeInternals } from './node-internals.ts'
@@ -69,6 +69,12 @@ import { NodeServices } from './node-services.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
 
 const CONNECT_TO = 'connectTo'
+const EARLY_EXIT_WARNING =
+  'the process exited before leave() had finished, so running work and in-memory data may be lost. ' +
+  'Await leave() before process.exit(), and check for other signal handlers that exit: Next.js needs NEXT_MANUAL_SIG_HANDLE=true'
+
+// A buffering logger flushes in its own `exit` listener, so this one must run first.
+const onExit = sharedListener('exit', 'first')
 
 export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements LocalNode {
   readonly name: string
@@ -545,7 +551,7 @@ export class LocalNodeImpl extends EventEmitter<LocalNodeEvents> implements Loca
       await withdrawNode(this.#core, internals.calls, pg, mesh)
     })
     const leaving = shutdown.run(deadlineMs, () => this.close())
-    return warnOfEarlyExit(leaving, internals.logger)
+    return leaving.finally(onExit(() => internals.logger.warn({}, EARLY_EXIT_WARNING)))
   }
 
   #rpc(name: string, module: string, fn: string, args?: readonly Sendable[], options?: RpcOptions): Promise<Term> {

@@ -3,8 +3,10 @@
  * a crash. So a node that provides nothing and holds no unique data announces its departure from the `exit` event. No
  * asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
  */
+
 import { HOSTS_SCOPE } from '../actors/protocol/wire.ts'
 import { hasCode } from '../base/errors.ts'
+import { sharedListener } from '../base/process-events.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { NodeServices } from '../node/node-services.ts'
 import type { ObservedNode } from '../observe/report/observed-node.ts'
@@ -18,16 +20,12 @@ const PROVIDER_SCOPES = [HOSTS_SCOPE, 'bullmq_workers', 'pg']
 /** BullMQ's `QueueEvents` registers like a worker, but only listens. */
 const QUEUE_EVENTS_SUFFIX = ':qe'
 
-/** One listener serves all nodes, because Node.js warns about more than ten. */
-const announcers = new Set<() => void>()
-
-function onExit(code: number): void {
-  if (Number(code) === 0) for (const announce of announcers) announce()
-}
+const onExit = sharedListener<number>('exit')
 
 /** Makes a node announce its departure if its process exits with code 0, unless other nodes depend on it. */
 export function announceCleanExit(node: ObservedNode, core: NodeCore, services: NodeServices): void {
-  const announce = (): void => {
+  const announce = (code: number): void => {
+    if (Number(code) !== 0) return
     if (providesSomething(node, services) || node.stores().some((store) => isNeededBy(store, node.name))) return
     for (const link of core.peers.links) {
       services.mesh.announceDisconnect(link.peer)
@@ -35,12 +33,7 @@ export function announceCleanExit(node: ObservedNode, core: NodeCore, services: 
     }
   }
 
-  if (announcers.size === 0) process.on('exit', onExit)
-  announcers.add(announce)
-  services.host.closeFirst(() => {
-    announcers.delete(announce)
-    if (announcers.size === 0) process.off('exit', onExit)
-  })
+  services.host.closeFirst(onExit(announce))
 }
 
 function providesSomething(node: ObservedNode, { exposed }: NodeServices): boolean {

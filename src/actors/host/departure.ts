@@ -353,21 +353,3 @@ export class HostDeparture implements ShutdownParticipant {
     }
   }
 }
-
-const crashListeners = new Set<() => void>()
-
-function notifyCrashListeners(): void {
-  for (const listener of crashListeners) listener()
-}
-
-/**
- * Calls `listener` on each uncaught exception, until the returned function is called. It does not keep the process
- * from exiting. All hosts share one subscription, because Node.js warns about more than ten.
- */
-export function onUncaughtException(listener: () => void): () => void {
-  if (crashListeners.add(listener).size === 1) process.on('uncaughtExceptionMonitor', notifyCrashListeners)
-  return () => {
-    if (crashListeners.delete(listener) && crashListeners.size === 0)
-      process.off('uncaughtExceptionMonitor', notifyCrashListeners)
-  }
-}

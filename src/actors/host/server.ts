@@ -1,5 +1,6 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { defaultLimits } from '../../base/limits.ts'
+import { sharedListener } from '../../base/process-events.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
 import type { IncomingCall } from '../../calls/provider/incoming.ts'
@@ -25,7 +26,6 @@ import type { HostEnvironment } from '../runtime/environment.ts'
 import type { HostedClass } from '../runtime/hosted-class.ts'
 import { StorageIndex } from '../storage/storage-index.ts'
 import { BeamGateway } from './beam-gateway.ts'
-import { onUncaughtException } from './departure.ts'
 import { describeActor, listActors } from './directory.ts'
 import { ActorHost } from './host.ts'
 import { hasOtherHost, hasSurvived, watchHostLocks } from './host-lock.ts'
@@ -36,6 +36,9 @@ import { Upkeep } from './upkeep.ts'
 
 const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
 const PROBE = atom('probe')
+
+/** Unlike a listener for `uncaughtException`, this does not keep the process from exiting. */
+const onUncaughtException = sharedListener('uncaughtExceptionMonitor')
 
 /**
  * Connects an {@link ActorHost} to a node and its store. Calls enter here. {@link HostMembership} makes the host known to
