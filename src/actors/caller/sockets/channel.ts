@@ -9,7 +9,7 @@ import {
   SYNC_METHOD,
   type SyncReply,
 } from '../../protocol/connection-wire.ts'
-import type { MessageSequence } from './message-call.ts'
+import type { ActorCall } from '../actor-call.ts'
 import { OutgoingMessage } from './outgoing-message.ts'
 import type { AcceptedSocket } from './socket.ts'
 
@@ -30,6 +30,14 @@ export interface ChannelOwner {
   /** The channel has no sockets and no events in flight. */
   remove(channel: Channel): void
   warn(address: string, reason: string): void
+}
+
+/** The `(onMessage)` calls of one socket. */
+export interface MessageSequence {
+  /** The latest call, until it has settled. */
+  last: ActorCall['outgoing'] | undefined
+  /** A call has failed, so no further message may be sent. */
+  isBroken: boolean
 }
 
 interface Member extends MessageSequence {

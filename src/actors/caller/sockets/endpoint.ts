@@ -13,9 +13,8 @@ import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from '../../pro
 import { actorAddress, isValidId, splitAddress } from '../../protocol/wire.ts'
 import type { GatewayLinks } from '../../runtime/environment.ts'
 import { ActorCall, type ActorCallRouter, DEFAULT_CALL_SETTINGS, targetOf } from '../actor-call.ts'
-import { Gateway } from './gateway.ts'
-import { HostWatcher } from './host-watcher.ts'
-import { type MessageSequence, startInSequence } from './message-call.ts'
+import type { MessageSequence } from './channel.ts'
+import { Gateway, HostWatcher } from './gateway.ts'
 import type { AcceptedSocket } from './socket.ts'
 
 const PROCESS_NAME = atom('tsunagi_actor_connections')
@@ -177,4 +176,28 @@ export class ConnectionEndpoint implements GatewayLinks {
     if (!this.#logThrottle.every(LOG_INTERVAL_MS, clock.now(), kind)) return
     logger.warn(data, message)
   }
+}
+
+/**
+ * Starts a call that carries a socket's message. If it fails, so do the socket's later calls, and the actor therefore handles
+ * a prefix of the messages.
+ *
+ * A host runs a call only after the calls that its node was still waiting for when it sent the attempt. A later message
+ * can thus pass a failed one only in a new attempt. The router may start that attempt as soon as the failed call has
+ * settled, so the later calls must fail first, and cannot wait for the rejection.
+ */
+function startInSequence({ outgoing: call }: ActorCall, sequence: MessageSequence): Promise<unknown> {
+  call.onFailing = () => {
+    sequence.isBroken = true
+  }
+  if (sequence.last !== undefined)
+    sequence.last.onFailing = (error) => {
+      sequence.isBroken = true
+      call.fail(error)
+    }
+  sequence.last = call
+  call.onEnd(() => {
+    if (sequence.last === call) sequence.last = undefined
+  })
+  return call.start()
 }

@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
 import type { Gateway } from '../../../../src/actors/caller/sockets/gateway.ts'
-import { HostWatcher } from '../../../../src/actors/caller/sockets/host-watcher.ts'
+import { HostWatcher } from '../../../../src/actors/caller/sockets/gateway.ts'
 import type { PeerHealth } from '../../../../src/base/peer-health.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 
