@@ -10,7 +10,7 @@ import { sharedListener } from '../base/process-events.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { NodeServices } from '../node/node-services.ts'
 import type { ObservedNode } from '../observe/report/observed-node.ts'
-import { isBookkeeping } from '../store/engine/bookkeeping.ts'
+import { isBookkeeping } from '../store/stalled-work.ts'
 import type { Store } from '../store/store.ts'
 
 /** The modules and servers that Tsunagi itself provides. */

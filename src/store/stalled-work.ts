@@ -8,7 +8,6 @@ import { isCliNode } from '../base/node-name.ts'
 import { pause } from '../base/wait.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import { isBookkeeping } from './engine/bookkeeping.ts'
 import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 import type { StoreCore } from './values/store-core.ts'
@@ -154,4 +153,12 @@ export async function reportIncompleteImport(node: LocalNode, core: StoreCore): 
   }
   readiness.delete(source)
   node.conditions.clear(INCOMPLETE_IMPORT, name)
+}
+
+/** The default stores of the adapters that keep only short-lived claims and counters. */
+const BOOKKEEPING_STORES = ['node-cron', 'rate-limit', 'rate-limiter-flexible', 'throttler']
+
+/** Whether a store holds only data that Tsunagi keeps for its own purposes. Losing it does not concern an operator. */
+export function isBookkeeping(store: string): boolean {
+  return BOOKKEEPING_STORES.includes(store)
 }

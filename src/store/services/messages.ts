@@ -5,7 +5,7 @@ import type { Limits } from '../../base/limits.ts'
 import { encodeMarked } from '../../erlang/term/encode.ts'
 import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
-import { copyContainers } from './copy-containers.ts'
+import { labelOf } from '../../erlang/term/labeled-maps.ts'
 
 /**
  * A client's message: its pid, its incarnation ID, the calls as `{slot, number, request}`, and the Unix time in seconds.
@@ -92,4 +92,28 @@ export function sendInBatches<Item extends { readonly size: number }>(
     bytes += size + ITEM_OVERHEAD_BYTES
   }
   if (start < items.length) trySend(items.slice(start))
+}
+
+/**
+ * Copies a value that is encoded later, because its owner may have changed it by then. This costs far less than a round
+ * trip, because the strings are shared. The value must not be cyclic.
+ */
+function copyContainers(value: unknown): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  if (isExactly(value, Array)) return (value as unknown[]).map(copyContainers)
+  if (isExactly(value, Object)) {
+    const copy: Record<string, unknown> = { ...value }
+    for (const key of Object.keys(copy)) copy[key] = copyContainers(copy[key])
+    return copy
+  }
+  if (value.constructor === Map) return new Map(copyContainers([...value]) as [unknown, unknown][])
+  if (value.constructor === Set) return new Set(copyContainers([...value]) as unknown[])
+  if (value.constructor === Date) return structuredClone(value)
+  return value instanceof Uint8Array ? Uint8Array.prototype.slice.call(value) : value
+}
+
+/** Excludes subclasses such as tuples, labeled maps, and objects that `toJSON` would replace. */
+function isExactly(value: unknown, type: ArrayConstructor | ObjectConstructor): boolean {
+  if (typeof value !== 'object' || value === null) return false
+  return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value) && labelOf(value) === undefined
 }
