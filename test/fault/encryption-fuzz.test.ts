@@ -4,7 +4,7 @@ import { connect } from 'node:net'
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { ourFlags } from '../../src/erlang/link/flags.ts'
-import { Handshake } from '../../src/erlang/link/handshake.ts'
+import { HandshakeRound } from '../../src/erlang/link/handshake.ts'
 import type { HandshakeConfig } from '../../src/erlang/link/handshake-config.ts'
 import * as wire from '../../src/erlang/link/handshake-messages.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -52,7 +52,7 @@ const scripts = [
 /** Runs both rounds. Returns the kind of link, or the code of the error. */
 function run(first: HandshakeConfig, messages: readonly Uint8Array[]): string {
   let config: HandshakeConfig = { ...first, negotiation: { refusesPlaintext: () => undefined, sameMachine: mine } }
-  let handshake = new Handshake(config)
+  let handshake = new HandshakeRound(config)
   handshake.start()
   const events = messages.map((message) => ({ on: 'message', message }) as const)
   for (const event of [...events, { on: 'closed', error: undefined } as const]) {
@@ -64,7 +64,7 @@ function run(first: HandshakeConfig, messages: readonly Uint8Array[]): string {
     }
     if (last?.do !== 'upgrade') continue
     config = { ...first, binding: () => last.binding ?? certificate }
-    handshake = new Handshake(config)
+    handshake = new HandshakeRound(config)
     handshake.start()
   }
   throw new Error('the handshake did not end')

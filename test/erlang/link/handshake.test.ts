@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest'
 import { ConnectError } from '../../../src/erlang/link/errors.ts'
 import { DFLAG, MANDATORY_25, ourFlags } from '../../../src/erlang/link/flags.ts'
 import {
-  Handshake,
   type HandshakeAction,
   type HandshakeEvent,
+  HandshakeRound,
   validateDialTarget,
 } from '../../../src/erlang/link/handshake.ts'
 import type { AcceptConfig, DialConfig, HandshakeConfig } from '../../../src/erlang/link/handshake-config.ts'
@@ -33,13 +33,13 @@ function acceptAsB(more: Partial<AcceptConfig> = {}): AcceptConfig {
 
 /** A state machine with all its actions. */
 class Side {
-  readonly #handshake: Handshake
+  readonly #handshake: HandshakeRound
   readonly actions: HandshakeAction[] = []
   /** Messages that the other side has not received yet. */
   outbox: Uint8Array[] = []
 
   constructor(config: HandshakeConfig) {
-    this.#handshake = new Handshake(config)
+    this.#handshake = new HandshakeRound(config)
     this.#note(this.#handshake.start())
   }
 

@@ -3,7 +3,7 @@ import type { Socket } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import type { Carrier } from '../../../src/erlang/link/carrier.ts'
 import { ourFlags } from '../../../src/erlang/link/flags.ts'
-import { Handshake } from '../../../src/erlang/link/handshake.ts'
+import { HandshakeRound } from '../../../src/erlang/link/handshake.ts'
 import * as wire from '../../../src/erlang/link/handshake-messages.ts'
 import { describeSameMachine } from '../../../src/erlang/link/same-machine.ts'
 import { Cluster } from '../../support/cluster.ts'
@@ -87,7 +87,7 @@ describe.runIf(process.platform === 'linux')('nodes on one machine', () => {
       const negotiation = { refusesPlaintext: () => undefined, sameMachine: asSeenBy('acceptor', ports) }
       const node = { own: { name: 'b@host', creation: 4 }, flags: ourFlags(), cookieFor: () => 'c', negotiation }
       const config = { ...node, role: 'acceptor', decide: () => 'ok' as const } as const
-      const handshake = new Handshake(config)
+      const handshake = new HandshakeRound(config)
       handshake.start()
       return handshake.advance({ on: 'message', message }).at(-1)
     })
