@@ -94,7 +94,10 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Uncommitted writes': 'many',
   'Concurrent computations in the cluster': 'many',
   'Follower lag': ['engines/embedded/replication/raft/following', 'trims its log even if its disk has failed'],
-  'Remembered clients': ['engines/embedded/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
+  'Remembered clients': [
+    'engines/embedded/replication/log/bounds',
+    'only the 10,000 most recently used client sessions are kept',
+  ],
   'Remembered loader changes': [
     'engines/embedded/replication/log/bounds',
     'a version vector keeps the latest 4,096 terms',
