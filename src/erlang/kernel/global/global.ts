@@ -4,7 +4,7 @@ import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../../base/wait.
 import { checkNodeNames } from '../../peers/access.ts'
 import type { ServerRef } from '../../process/gen-server.ts'
 import type { Process } from '../../process/process.ts'
-import { type Atom, atom, ExternalFun, Pid, type Term } from '../../term/index.ts'
+import { type Atom, atom, ExternalFun, Pid, print, type Term } from '../../term/index.ts'
 import { toOutgoingTerm } from '../../term/json-values.ts'
 import { LockClient } from './locks.ts'
 import type { LockId } from './messages.ts'
@@ -124,6 +124,7 @@ export interface Global {
 
 export class GlobalImpl implements Global {
   readonly #service: NameServer | undefined
+  #hasWarnedAboutLeaving = false
 
   constructor(service: NameServer | undefined) {
     this.#service = service
@@ -136,7 +137,9 @@ export class GlobalImpl implements Global {
     const pid = toPid(process)
 
     return await service.registrar.run(async (client, nodes) => {
-      if (service.whereis(name) !== undefined || !service.canRegister(name, pid)) return 'no'
+      const holder = service.whereis(name)
+      if (holder !== undefined) this.#warnIfLeaving(service, name, holder)
+      if (holder !== undefined || !service.canRegister(name, pid)) return 'no'
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes'
     }, signal)
@@ -254,6 +257,15 @@ export class GlobalImpl implements Global {
     const holder = process ?? service.core.processes
     const targets = nodes === undefined ? [service.core.self, ...service.peers()] : toNodeAtoms(nodes)
     return { client: new LockClient(service.state, holder), nodes: targets }
+  }
+
+  /** A leaving node keeps its names for a while, so a successor that tries only once does not get them. */
+  #warnIfLeaving({ core, state }: NameServer, name: Term, { node }: Pid): void {
+    if (this.#hasWarnedAboutLeaving || core.peers.find(atom(node))?.leaving === undefined) return
+    this.#hasWarnedAboutLeaving = true
+    const what = `global: the name ${print(name)} is still held by a process on ${node}, which is leaving`
+    const advice = 'Monitor the holder and register again when it exits, or stop the holder before leave()'
+    state.log('warn', `${what}. ${advice}`, { node })
   }
 
   #requireServer(): NameServer {
