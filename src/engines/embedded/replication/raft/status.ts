@@ -121,8 +121,9 @@ export class ReplicaStatus {
     const [stranger, hello] = [...handshake.strangers].find(([, hello]) => hello?.storeId !== undefined) ?? []
     if (hello?.replaces.includes(storeId) || this.#hasJustEnteredRecovery) return JOINING_RECOVERED
 
-    const other =
-      stranger === undefined ? '' : `. ${stranger} has another history of this store, and stores never merge`
+    // Data from 1.x belongs to no store yet, and may well be part of the stranger's history.
+    const isRival = stranger !== undefined && storeId !== ''
+    const other = isRival ? `. ${stranger} has another history of this store, and stores never merge` : ''
     const reason = this.#explainNoLeader()
     return reason === undefined ? other.slice(2) || undefined : reason + other
   }

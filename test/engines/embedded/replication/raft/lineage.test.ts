@@ -93,6 +93,13 @@ describe('a node', () => {
     a.wait(2000)
     expect(a.replica.lineage.split !== undefined).toBe(isSplit)
   })
+
+  it('with data from 1.x reports no other history just because a peer has converted its data first', () => {
+    const a = start(legacy('1b:1'))
+    a.receive('b', hello('b'))
+    a.wait(1000)
+    expect(a.replica.status.missing ?? '').not.toContain('another history')
+  })
 })
 
 describe('a founder', () => {
