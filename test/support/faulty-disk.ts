@@ -16,7 +16,7 @@ type Call = (...args: unknown[]) => unknown
 const SYNC_CALLS =
   'chmod fstat fsync ftruncate link mkdir open read readdir readFile rename rm stat statfs truncate unlink write writeFile'
 const CALLBACK_CALLS = ['fstat', 'futimes', 'write']
-const PROMISE_CALLS = ['readdir', 'rename', 'rm', 'stat', 'statfs']
+const PROMISE_CALLS = ['mkdir', 'readdir', 'rename', 'rm', 'stat', 'statfs']
 const HANDLE_CALLS = ['close', 'datasync', 'sync', 'truncate', 'write']
 
 /** Intercepts this process's file operations under one directory. A test that uses it must be tagged `isolated`. */

@@ -1,15 +1,20 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { rename, rm } from 'node:fs/promises'
+import { mkdir, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ReplicaMeta, Saved } from '../replication/log/actions.ts'
 import { hasConfiguration } from '../replication/raft/saved-copies.ts'
 import type { CookieGuard, CookieHash } from './cookie-guard.ts'
-import { exists, noMeta } from './disk-reader.ts'
-import { syncDirectory, writeText } from './durable-files.ts'
+import { DATA_FILE, exists, noMeta } from './disk-reader.ts'
+import { ignoring, syncDirectory, writeText } from './durable-files.ts'
 
 export const COPY_FILE = 'copy'
 /** In 1.x, this file named the member whose voting state was in the directory. */
 export const MEMBER_FILE = 'member'
+/**
+ * An empty directory that keeps 1.x out, which would take newer records for damage and drop them. Before it reads
+ * anything, 1.x tries to delete this name as an unfinished file, and fails to open the store.
+ */
+const DOWNGRADE_GUARD = '0.log.new'
 
 /** What a `copy` file says. */
 export interface CopyRecord {
@@ -112,8 +117,7 @@ export class CopyFile {
     const { cookie, isDiscarded } = this.#record
     if (!isDiscarded) await this.#replace({ storeId, cookie, isDiscarded: true })
     for (const name of readdirSync(this.#directory)) {
-      const isData = name === MEMBER_FILE || /^\d+\.(table|log)(\.new)?$/.test(name)
-      if (isData) await rm(join(this.#directory, name), { force: true })
+      if (name === MEMBER_FILE || DATA_FILE.test(name)) await rm(join(this.#directory, name), { force: true })
     }
     await syncDirectory(this.#directory)
     await this.#replace({ storeId, cookie })
@@ -125,6 +129,7 @@ export class CopyFile {
   }
 
   async #replace(record: CopyRecord, flushesName = true): Promise<void> {
+    await mkdir(join(this.#directory, DOWNGRADE_GUARD)).catch(ignoring('EEXIST'))
     await writeText(`${this.#path}.new`, 'w', JSON.stringify(record), true)
     await rename(`${this.#path}.new`, this.#path)
     if (flushesName) await syncDirectory(this.#directory)

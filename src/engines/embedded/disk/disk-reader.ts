@@ -38,6 +38,9 @@ export const noMeta: ReplicaMeta = { currentTerm: noTerm, recovered: false }
 const KEPT_ENTRIES = 4096
 const KEPT_BYTES = 4 * 1024 * 1024
 
+/** The name of a table or a log, which ends in `.new` until the file is complete. Numbers start at 1. */
+export const DATA_FILE = /^([1-9]\d*)\.(table|log)(\.new)?$/
+
 /** Unlike `existsSync`, this throws if the disk cannot tell, so that an I/O error never looks like missing data. */
 export function exists(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false }) !== undefined

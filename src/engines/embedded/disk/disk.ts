@@ -9,6 +9,7 @@ import type { Steps } from '../sliced-task.ts'
 import { CopyFile } from './copy-file.ts'
 import {
   currentFileNames,
+  DATA_FILE,
   type DirectoryContents,
   type DiskReadOptions,
   fileNumbers,
@@ -118,7 +119,7 @@ export class Disk {
     mkdirSync(directory, { recursive: true })
     let highest = 0
     for (const name of readdirSync(directory)) {
-      const number = /^(\d+)\.(table|log)(\.new)?$/.exec(name)
+      const number = DATA_FILE.exec(name)
       if (number?.[3] !== undefined) rmSync(join(directory, name))
       if (number !== null) highest = Math.max(highest, Number(number[1]))
     }
@@ -425,7 +426,7 @@ export class Disk {
   /** Deletes the files that precede the latest table. */
   async #deleteReplaced(): Promise<void> {
     const names = await this.stalls.watch(readdir(this.#directory))
-    const numberOf = (name: string): number => Number(/^(\d+)\.(table|log)(\.new)?$/.exec(name)?.[1])
+    const numberOf = (name: string): number => Number(DATA_FILE.exec(name)?.[1])
     const latest = Math.max(...names.filter((name) => /^\d+\.table$/.test(name)).map(numberOf))
     const replaced = names.filter((name) => numberOf(name) < latest)
     // The process that wrote the table may have died before it flushed the table's name.
