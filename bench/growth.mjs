@@ -1,6 +1,6 @@
 /**
- * `node bench/growth.mjs [--only REGEXP] [--scale 1] [--rounds 1] [--no-released]`: whether CPU time, memory and
- * connections grow faster than the work. Needs Linux, PostgreSQL, PgBouncer, `redis-server`, Erlang,
+ * `node bench/growth.mjs [--only REGEXP] [--scale 1] [--rounds 1] [--no-released]`: whether CPU time, memory, disk
+ * space and connections grow faster than the work. Needs Linux, PostgreSQL, PgBouncer, `redis-server`, Erlang,
  * `scripts/released-setup.sh`, and `npm run build` in the root.
  *
  * Each workload runs at a size N and at 10N, after a warm-up at 10N. All nodes are in this process. `--only` matches the
@@ -9,12 +9,17 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
+import { COPY_WORKLOADS } from './growth/copies.mjs'
+import { DIRECTORY_WORKLOADS } from './growth/directories.mjs'
+import { entries, pick, repeat, times, VALUE, WAIT } from './growth/loops.mjs'
 import {
   askRedis,
   processTreeCpuUs,
@@ -30,7 +35,7 @@ import { released } from './participants/nodes.mjs'
 /** @typedef {import('../dist/store/index.js').Store} Store */
 /** @typedef {import('./harness/servers.mjs').Server} Server */
 /** @typedef {keyof typeof SETUPS} Setup */
-/** @typedef {{ nodeUs: number, serverUs: number, heapBytes: number, connections: number, passwords: number }} Cost */
+/** @typedef {{ nodeUs: number, serverUs: number, heapBytes: number, diskBytes: number, connections: number, passwords: number }} Cost */
 /**
  * @typedef {object} Workload
  * @property {string} title what grows
@@ -40,11 +45,9 @@ import { released } from './participants/nodes.mjs'
  * @property {boolean} [isNew] whether the last release lacks the feature
  */
 
-const VALUE = 'x'.repeat(200)
-const WAIT = { timeout: 120_000 }
 const IDLE_SECONDS = 2
 /** Closing sockets and timers keep a run's memory for a moment, which would count against the next run. */
-const RELEASE_MS = 300
+const RELEASE_MS = 1500
 const PASSWORD = randomUUID()
 const TODAY = new URL('../dist/index.js', import.meta.url)
 
@@ -57,6 +60,8 @@ const { values } = parseArgs({
   },
 })
 
+// Each server has an `exit` listener.
+process.setMaxListeners(20)
 setFlagsFromString('--expose-gc')
 const collectGarbage = runInNewContext('gc')
 
@@ -65,6 +70,7 @@ const [pooler, single, shards] = [await startPgBouncer(database), await startRed
 /** The processes of each setup. Nodes are given the URL of the first. */
 const SETUPS = {
   memory: /** @type {Server[]} */ ([]),
+  directory: [],
   postgres: [database],
   pgbouncer: [pooler, database],
   redis: [single],
@@ -72,34 +78,44 @@ const SETUPS = {
 }
 
 /** One run of a workload, at one size. */
-class Run {
+export class Run {
   /** The cost of each phase. @type {Map<string, Cost>} */
   costs = new Map()
   passwords = 0
   /** @type {(() => unknown)[]} */
   cleanups = []
+  /** Holds the nodes' directories. */
+  root = mkdtempSync(join(tmpdir(), 'tsunagi-growth-'))
   #heapBefore = heapBytes()
-  /** @type {Pick<Cost, 'heapBytes' | 'connections'> | undefined} */
+  /** @type {Pick<Cost, 'heapBytes' | 'diskBytes' | 'connections'> | undefined} */
   #peak
   #samplingUs = 0
 
   /** @param {string | URL} build @param {Setup} setup @param {number} size */
   constructor(build, setup, size) {
     this.load = createRequire(build)
+    this.setup = setup
     this.servers = SETUPS[setup]
     this.size = size
   }
 
   /** @param {number} count @param {import('../dist/testing/index.js').TestClusterOptions['stores']} stores */
   async startNodes(count, stores = this.servers[0]?.url) {
-    /** @type {typeof import('../dist/testing/index.js')} */
-    const { startCluster } = this.load('./testing/index.js')
-    const cluster = await startCluster(count, {
-      ...(stores && { stores }),
-      logger: this.load('./index.js').silentLogger,
-    })
-    this.cleanups.push(() => cluster.close())
+    const cluster = await this.startCluster()
+    for (let i = 0; i < count; i++) {
+      await cluster.add({ stores: this.setup === 'directory' ? { directory: join(this.root, `${i}`) } : stores })
+    }
     return cluster.nodes
+  }
+
+  /** Starts a cluster without nodes. @param {string | URL} [build] */
+  async startCluster(build) {
+    const load = build === undefined ? this.load : createRequire(build)
+    /** @type {typeof import('../dist/testing/index.js')} */
+    const { startCluster } = load('./testing/index.js')
+    const cluster = await startCluster(0, { logger: load('./index.js').silentLogger })
+    this.cleanups.push(() => cluster.close())
+    return cluster
   }
 
   /** Starts nodes that share a new store. @param {number} count @param {'all' | 'none'} keep */
@@ -123,10 +139,14 @@ class Run {
     this.costs.set(item, { nodeUs, serverUs, passwords: this.passwords, ...(this.#peak ?? this.sample()) })
   }
 
-  /** Records memory and connections now, rather than at the end of the phase. */
+  /** Records memory, disk space and connections now, rather than at the end of the phase. */
   sample() {
     const before = cpuUs()
-    this.#peak ??= { heapBytes: heapBytes() - this.#heapBefore, connections: countConnections(this.servers) }
+    this.#peak ??= {
+      heapBytes: heapBytes() - this.#heapBefore,
+      diskBytes: sizeOfFiles(this.root),
+      connections: countConnections(this.servers),
+    }
     this.#samplingUs += cpuUs() - before
     return this.#peak
   }
@@ -135,11 +155,11 @@ class Run {
 /** @type {Setup[]} */
 const SERVERS = ['postgres', 'pgbouncer', 'redis']
 /** @type {Setup[]} */
-const ENGINES = ['memory', 'postgres', 'redis']
+const ENGINES = ['memory', 'directory', 'postgres', 'redis']
 
 /** @type {Workload[]} */
 const WORKLOADS = [
-  { title: 'stores', size: 10, setups: [...SERVERS, 'redis cluster'], work: manyStores },
+  { title: 'stores', size: 10, setups: ['directory', ...SERVERS, 'redis cluster'], work: manyStores },
   {
     title: 'stores with a password function',
     size: 10,
@@ -147,10 +167,10 @@ const WORKLOADS = [
     work: reconnect,
     isNew: true,
   },
-  { title: 'nodes', size: 3, setups: SERVERS, work: manyNodes },
+  { title: 'nodes', size: 3, setups: ['directory', ...SERVERS], work: manyNodes },
   { title: 'followed keys', size: 500, setups: SERVERS, work: followedKeys },
-  { title: 'keys in a batch', size: 500, setups: SERVERS, work: batches },
-  { title: 'writes in flight', size: 500, setups: SERVERS, work: writesInFlight },
+  { title: 'keys in a batch', size: 500, setups: ['directory', ...SERVERS], work: batches },
+  { title: 'writes in flight', size: 500, setups: ['directory', ...SERVERS], work: writesInFlight },
   ...[1, 3].flatMap((nodes) => {
     const where = nodes === 1 ? 'one node' : 'three nodes'
     const semaphore = { setups: ENGINES, isNew: true }
@@ -177,11 +197,15 @@ const WORKLOADS = [
   { title: 'nodes that update', size: 2, setups: ENGINES, work: (run) => updates(run, run.size, run.size, 300) },
   { title: 'streams of an actor', size: 500, setups: ['memory'], work: actorStreams },
   { title: 'pg scopes', size: 10, setups: ['memory'], work: missingScopes },
+  ...DIRECTORY_WORKLOADS,
+  ...COPY_WORKLOADS,
 ]
 
 try {
-  console.log('| What grows | N | Per | Node CPU, µs | Server CPU, µs | Heap, KB | Connections | Password calls |')
-  console.log('|---|--:|---|--:|--:|--:|--:|--:|')
+  console.log(
+    '| What grows | N | Per | Node CPU, µs | Server CPU, µs | Heap, KB | Disk, KB | Connections | Password calls |',
+  )
+  console.log('|---|--:|---|--:|--:|--:|--:|--:|--:|')
   await addPasswordUsers()
   for (const workload of WORKLOADS) {
     for (const setup of workload.setups) {
@@ -207,6 +231,7 @@ async function compare(title, { size, work }, setup, build) {
       return run.costs
     } finally {
       for (const cleanup of run.cleanups) await cleanup()
+      rmSync(run.root, { recursive: true })
       await sleep(RELEASE_MS)
     }
   }
@@ -224,7 +249,8 @@ async function compare(title, { size, work }, setup, build) {
       const ratio = metric.endsWith('Us') ? ` (${(after / before).toFixed(1)}×)` : ''
       return `${Math.round(before)} → ${Math.round(after)}${ratio}`
     }
-    const cells = [cell('nodeUs'), cell('serverUs'), cell('heapBytes', 1000), cell('connections'), cell('passwords')]
+    const sizes = [cell('heapBytes', 1000), cell('diskBytes', 1000)]
+    const cells = [cell('nodeUs'), cell('serverUs'), ...sizes, cell('connections'), cell('passwords')]
     console.log(`| ${[title, small, phase, ...cells].join(' | ')} |`)
   }
 }
@@ -442,6 +468,13 @@ function countConnections(servers) {
   }).length
 }
 
+/** @param {string} folder */
+function sizeOfFiles(folder) {
+  const names = readdirSync(folder, { recursive: true, encoding: 'utf8' })
+  const files = names.map((name) => statSync(join(folder, name), { throwIfNoEntry: false }))
+  return files.reduce((sum, file) => sum + (file?.isFile() ? file.size : 0), 0)
+}
+
 function cpuUs() {
   const { user, system } = process.cpuUsage()
   return user + system
@@ -458,28 +491,4 @@ function heapBytes() {
   collectGarbage()
   const { heapUsed, arrayBuffers } = process.memoryUsage()
   return heapUsed + arrayBuffers
-}
-
-/** Makes `count` calls. @param {number} count @param {number} callers @param {(i: number, caller: number) => Promise<unknown>} call */
-function repeat(count, callers, call) {
-  let next = 0
-  const loop = async (/** @type {number} */ caller) => {
-    while (next < count) await call(next++, caller)
-  }
-  return Promise.all(times(callers, loop))
-}
-
-/** @param {number} count */
-function entries(count) {
-  return times(count, (i) => /** @type {const} */ ([`key:${i}`, VALUE]))
-}
-
-/** @template T @param {number} count @param {(i: number) => T} create */
-function times(count, create) {
-  return Array.from({ length: count }, (_, i) => create(i))
-}
-
-/** Cycles through a list. @template T @param {readonly T[]} list @param {number} i */
-function pick(list, i) {
-  return /** @type {T} */ (list[i % list.length])
 }
