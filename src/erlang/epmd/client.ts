@@ -5,6 +5,7 @@ import { type ErrorInit, TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
 import { addAbortCallback, withTimeout } from '../../base/wait.ts'
+import { listeningProcess } from './listening-sockets.ts'
 import { epmdEnvironment } from './options.ts'
 import {
   type Decoded,
@@ -189,7 +190,7 @@ async function exchange<T>(
     return new EpmdError('ERR_EPMD_TIMEOUT', `the name ${host} did not resolve ${within}`, { host, port })
   }
 
-  return withTimeout({ timeout, clock, signal }, timeoutError, async (limit) => {
+  const exchanged: Promise<Exchange<T>> = withTimeout({ timeout, clock, signal }, timeoutError, async (limit) => {
     const target = { host, port, timeout, clock, signal: limit }
     const found = await resolveHost(host, limit).catch((cause: unknown) => {
       throw limit.aborted ? limit.reason : lookupError(cause, target)
@@ -234,6 +235,17 @@ async function exchange<T>(
       socket.write(encodeRequest(request))
     })
   })
+
+  return exchanged.catch(async (error: unknown) => {
+    if (!(error instanceof EpmdError) || error.code !== 'ERR_EPMD_TIMEOUT') throw error
+    const pid = isLoopbackHost(host) ? await listeningProcess(port) : undefined
+    throw pid === undefined ? error : epmdError(error.code, `does not reply: ${hungProcessHint(pid)}`, error)
+  })
+}
+
+/** Explains that the process serving the local EPMD is hung, and how to recover. */
+export function hungProcessHint(pid: number): string {
+  return `process ${pid}, which serves it, is hung. If you kill that process, another one takes over`
 }
 
 interface ConnectOptions extends Required<Omit<QueryOptions, 'onConnect'>> {

@@ -5,8 +5,10 @@ import { TsunagiError } from '../../base/errors.ts'
 import { emit } from '../../base/events.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { type Logger, stderrLogger } from '../../base/logger.ts'
+import { isLoopbackHost } from '../../base/node-name.ts'
 import { pause } from '../../base/wait.ts'
-import { type AliveConnection, EpmdError, register } from './client.ts'
+import { type AliveConnection, EpmdError, hungProcessHint, register } from './client.ts'
+import { listeningProcess } from './listening-sockets.ts'
 import { type EpmdOptions, type ResolvedEpmdOptions, resolveEpmdOptions } from './options.ts'
 import { type ServerThread, serveEpmd, shareEpmd } from './server-thread.ts'
 import { encodeMark, type NodeEntry } from './wire.ts'
@@ -156,7 +158,7 @@ export class Registration extends EventEmitter<RegistrationEvents> implements As
     const { host, port, serve } = this.#epmd
     for (let races = 0; ; races++) {
       try {
-        const waiting = this.#clock.after(STARTUP_WAIT_MS, () => this.#reportWaiting(), { keepAlive: true })
+        const waiting = this.#clock.after(STARTUP_WAIT_MS, () => void this.#reportWaiting(), { keepAlive: true })
         const connection = await register(this.#entry, { host, port, clock: this.#clock, signal }).finally(() =>
           waiting.cancel(),
         )
@@ -195,14 +197,12 @@ export class Registration extends EventEmitter<RegistrationEvents> implements As
     return true
   }
 
-  #reportWaiting(): void {
+  async #reportWaiting(): Promise<void> {
     emit(this, 'waiting')
     const { host, port } = this.#epmd
+    const pid = isLoopbackHost(host) ? await listeningProcess(port) : undefined
     const what = `other nodes cannot find ${this.#entry.name} yet, because the EPMD at ${host}:${port} does not reply`
-    this.#logger.warn(
-      { port },
-      `${what}. If the process that listens there is hung, kill it, and another one takes over`,
-    )
+    this.#logger.warn({ port, pid }, pid === undefined ? what : `${what}: ${hungProcessHint(pid)}`)
   }
 
   async #keepRegistered(first: Promise<AliveConnection>): Promise<void> {

@@ -3,6 +3,7 @@ import type { Socket } from 'node:net'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import type { PortRange } from '../../base/options.ts'
+import { listeningProcesses } from '../epmd/listening-sockets.ts'
 import { Registration } from '../epmd/registration.ts'
 import type { Carrier } from '../link/carrier.ts'
 import type { Identity } from '../link/handshake-config.ts'
@@ -137,7 +138,7 @@ async function listen(
     }
   }
 
-  throw new TsunagiError('ERR_LISTEN', describePortConflict(addresses.join(' and '), where.ports), {
+  throw new TsunagiError('ERR_LISTEN', await describePortConflict(addresses.join(' and '), where.ports), {
     cause: taken,
   })
 }
@@ -146,13 +147,16 @@ function closeAll(listeners: readonly TcpListener[]): Promise<unknown> {
   return Promise.all(listeners.map((listener) => listener.close()))
 }
 
-function describePortConflict(host: string, [first, last]: PortRange): string {
+/** Builds the error message for ports in use. It lists the owning pids, since one of them may be a leftover process. */
+async function describePortConflict(host: string, [first, last]: PortRange): Promise<string> {
+  const pids = await listeningProcesses(first, last)
+  const by = pids.length === 0 ? 'other programs' : `process${pids.length === 1 ? '' : 'es'} ${pids.join(', ')}`
   const hint = 'Each node on a machine needs its own port'
   if (first < last) {
-    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use. ${hint}: allow a wider range`
+    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${hint}: allow a wider range`
   }
   const range = `${first}-${Math.min(first + 9, 65535)}`
-  return `cannot listen on ${host}, port ${first}: it is in use. ${hint}: allow a range, such as ${range}`
+  return `cannot listen on ${host}, port ${first}: it is in use by ${by}. ${hint}: allow a range, such as ${range}`
 }
 
 function isAddressInUse(error: unknown): error is TsunagiError {

@@ -12,6 +12,7 @@ import { resolveEpmdOptions } from '../../../src/erlang/epmd/options.ts'
 import { Registration, type RegistrationOptions } from '../../../src/erlang/epmd/registration.ts'
 import { EpmdServer } from '../../../src/erlang/epmd/server.ts'
 import { freePort } from '../../support/otp.ts'
+import { hasProc } from '../../support/system.ts'
 import { UNKNOWN_HOST } from '../../support/unknown-host.ts'
 import { namesAre, until } from './node-process.ts'
 import { entry } from './wire-peer.ts'
@@ -105,7 +106,7 @@ describe('a registration', () => {
     mute.close()
   })
 
-  test('starts even if the EPMD does not reply, warns, and registers once that process exits', async () => {
+  test('starts even if the EPMD does not reply, names the hung process, and registers once that process exits', async () => {
     const mute = createServer().listen(0, '127.0.0.1')
     const sockets: Socket[] = []
     mute.on('connection', (socket) => sockets.push(socket))
@@ -117,7 +118,8 @@ describe('a registration', () => {
     const node = registration('a', port, { clock, logger })
     expect(await node.start()).toEqual({ creation: undefined })
     await until(async () => warnings.length > 0 || undefined)
-    expect(warnings).toEqual([expect.stringMatching('^other nodes cannot find a yet, .*does not reply.*is hung')])
+    const cause = hasProc ? `process ${process.pid}, .*is hung` : 'does not reply'
+    expect(warnings).toEqual([expect.stringMatching(`^other nodes cannot find a yet, .*${cause}`)])
     const registered = once(node, 'registered')
     mute.close()
     for (const socket of sockets) socket.destroy()

@@ -4,6 +4,7 @@ import type { ListenOptions } from '../../../src/erlang/peers/node-options.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
 import { freePort } from '../../support/otp.ts'
+import { hasProc } from '../../support/system.ts'
 import { LogBook } from '../process/network.ts'
 
 /** Finds a run of consecutive free ports and returns the first. */
@@ -64,18 +65,23 @@ describe('listen ports', () => {
     expect(await start({ port: [epmdPort, epmdPort + 1] })).toBe(epmdPort + 1)
   })
 
-  it('are listed in the error when none is free, along with a fix', async () => {
+  it('are listed in the error when none is free, along with their owners and a fix', async () => {
     const first = await freePorts(2)
     const range = { port: [first, first + 1] } as const
     await start(range)
     await start(range)
+    const by = hasProc ? `process ${process.pid}` : 'other programs'
     await expect(start(range)).rejects.toMatchObject({
       code: 'ERR_LISTEN',
-      message: expect.stringMatching(`all ports from ${first} to ${first + 1} are in use.*: allow a wider range`),
+      message: expect.stringMatching(
+        `all ports from ${first} to ${first + 1} are in use by ${by}.*: allow a wider range`,
+      ),
     })
     await expect(start({ port: first })).rejects.toMatchObject({
       code: 'ERR_LISTEN',
-      message: expect.stringMatching(`port ${first}: it is in use.*: allow a range, such as ${first}-${first + 9}`),
+      message: expect.stringMatching(
+        `port ${first}: it is in use by ${by}.*: allow a range, such as ${first}-${first + 9}`,
+      ),
     })
   })
 })
