@@ -36,6 +36,7 @@ function startProxy(target: string, requestHeaders: object, responseHeaders: obj
   return serve((incoming, outgoing) => {
     const options = { agent: false, headers: { ...incoming.headers, ...requestHeaders }, method: incoming.method }
     const upstream = request(new URL(incoming.url ?? '/', target), options, (response) => {
+      if (outgoing.destroyed) return void response.destroy()
       const headers = { ...response.headers, ...responseHeaders }
       pipeline(response, outgoing.writeHead(response.statusCode as number, headers), () => {})
     })
