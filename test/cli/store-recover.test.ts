@@ -1,7 +1,7 @@
 /** @module-tag long */
-import { mkdtempSync, rmSync } from 'node:fs'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Queue } from 'bullmq'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
@@ -107,6 +107,22 @@ describe('tsunagi store recover', () => {
     const [first] = [await open('a', []), await open('b', ['a'])]
     await expect(first.store.put('third', 3)).rejects.toThrow()
     expect(await recover('a')).toMatchObject({ code: 0, text: expect.stringContaining('may be lost') })
+  }, 90_000)
+
+  it('recovers an archive of a directory that two processes have shared', async () => {
+    const [live, restored] = [join(root, 'live'), join(root, 'restored')]
+    const [a, b] = [await cluster.start('a'), await cluster.start('b', { connectTo: 'a@127.0.0.1' })]
+    for (const node of [a, b]) await node.store({ directory: live }).ready({ timeout: 30_000 })
+    await a.store().put('first', 1, { durability: 'all' })
+    cpSync(live, restored, { recursive: true, filter: (path) => !/^(copy|lock)/.test(basename(path)) })
+    await Promise.all([a.close(), b.close()])
+
+    // The node takes over the second folder's data, and empties that folder.
+    const store = (await cluster.start('c')).store({ directory: restored })
+    await expect.poll(() => cluster.lines('info', 'has taken over the data'), { timeout: 30_000 }).not.toEqual([])
+    const { code, text } = await recover('c')
+    expect(code, text).toBe(0)
+    expect(await store.get('first')).toBe(1)
   }, 90_000)
 
   it('also recovers the actors and queues of an application that opens them after its first store', async () => {

@@ -154,11 +154,16 @@ export class Siblings {
       const why = 'which has not connected to this node. Connect the two, or give each store its own directory'
       return new StoreError('ERR_STORE_LOCKED', `${path} is in use by ${holder.process}, ${why}`)
     }
-    if (isBlank) return undefined
+    if (!this.#needsReading(folder)) return undefined
 
     const verdict = this.#verdicts.get(path)
     if (verdict?.signature === this.#signature(folder)) return verdict.obstacle
     return this.#failures.get(path) ?? new StoreError('ERR_STORE_LOCKED', `${path} has not been read yet`)
+  }
+
+  /** An emptied folder keeps its store id, which matters only to a copy that has none, and might found a second store. */
+  #needsReading({ hasData, storeId }: Folder): boolean {
+    return hasData || (storeId !== undefined && this.#replica.storeId === undefined)
   }
 
   #isPeer(client: string | undefined): boolean {
@@ -235,7 +240,7 @@ export class Siblings {
     if (!this.#needsVotes && !this.#isSettled) return false
     if (isDiscarded) return true
     if (this.#verdicts.get(path)?.signature === this.#signature(folder)) return false
-    if (this.#needsVotes) return hasData || (storeId !== undefined && ownStoreId === undefined)
+    if (this.#needsVotes) return this.#needsReading(folder)
     // A free copy of this store keeps its votes, because its process may be restarting.
     return hasData && (storeId !== ownStoreId || (heir !== undefined && copy.ids.includes(heir)))
   }
