@@ -29,10 +29,36 @@ describeReleased('the last release of 1.x', (released) => {
     expect(existsSync(second)).toBe(folders === 2)
 
     const reverted = await cluster.start('reverted', {}, released.startNode)
-    expect(() => reverted.store(options)).toThrow('0.log.new')
+    expect(() => reverted.store(options)).toThrow('process-0')
     await reverted.close()
 
     const again = await cluster.start('again')
     expect(await again.store(options).get('owner', WAIT)).toBe('new')
+  })
+
+  it('fails to open a directory that version 2 is using, instead of starting another history in it', async () => {
+    using folder = new Folder()
+    await using cluster = await Cluster.create()
+    const options = { directory: folder.path }
+    const upgraded = await cluster.start('upgraded')
+    await upgraded.store(options).put('owner', 'new', WAIT)
+
+    const reverted = await cluster.start('reverted', {}, released.startNode)
+
+    expect(() => reverted.store(options)).toThrow('process-0')
+    expect(existsSync(join(folder.path, 'process-2'))).toBe(false)
+  })
+
+  it("fails to open a member's directory", async () => {
+    using folder = new Folder()
+    await using cluster = await Cluster.create()
+    const upgraded = await cluster.start('member')
+    const options = { directory: folder.path, members: [upgraded.name] }
+    await upgraded.store(options).put('owner', 'new', WAIT)
+    await upgraded.leave()
+
+    const reverted = await cluster.start('member', {}, released.startNode)
+
+    expect(() => reverted.store(options)).toThrow('0.log.new')
   })
 })

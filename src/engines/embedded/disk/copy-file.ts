@@ -10,11 +10,6 @@ import { ignoring, syncDirectory, writeText } from './durable-files.ts'
 export const COPY_FILE = 'copy'
 /** In 1.x, this file named the member whose voting state was in the directory. */
 export const MEMBER_FILE = 'member'
-/**
- * An empty directory that keeps 1.x out, which would take newer records for damage and drop them. Before it reads
- * anything, 1.x tries to delete this name as an unfinished file, and fails to open the store.
- */
-const DOWNGRADE_GUARD = '0.log.new'
 
 /** What a `copy` file says. */
 export interface CopyRecord {
@@ -129,12 +124,20 @@ export class CopyFile {
   }
 
   async #replace(record: CopyRecord, flushesName = true): Promise<void> {
-    await mkdir(join(this.#directory, DOWNGRADE_GUARD)).catch(ignoring('EEXIST'))
+    await guardAgainstDowngrade(this.#directory)
     await writeText(`${this.#path}.new`, 'w', JSON.stringify(record), true)
     await rename(`${this.#path}.new`, this.#path)
     if (flushesName) await syncDirectory(this.#directory)
     this.#record = record
   }
+}
+
+/** Makes 1.x fail to open a directory. It would drop newer records as damage, or start another history beside them. */
+async function guardAgainstDowngrade(directory: string): Promise<void> {
+  // Before it reads a folder, 1.x tries to delete this name as an unfinished file.
+  await mkdir(join(directory, '0.log.new')).catch(ignoring('EEXIST'))
+  // Unless it is a member, it first tries to lock every `process-N` as a folder, even if the others are in use.
+  await writeText(join(directory, 'process-0'), 'a', '', false)
 }
 
 function parseLine(line: string): unknown {
