@@ -61,8 +61,10 @@ function defineTests(): void {
         // A history in which nothing succeeds has no violations either.
         const idle = setup.workloads.filter((workload) => !checked[workload])
         expect(idle, 'workloads without a checked operation').toEqual([])
-        const hadStaleCopy = only === undefined && faults >= setup.faults.length && setup.faults.includes('longPause')
-        if (setup.keep === undefined && hadStaleCopy) {
+        // A paused node's copy goes stale only if the others can write without it, which one of two voters cannot.
+        const hadLongPause = only === undefined && faults >= setup.faults.length && setup.faults.includes('longPause')
+        const needsEveryNode = setup.startServer === undefined && setup.size === 2
+        if (setup.keep === undefined && hadLongPause && !needsEveryNode) {
           expect(staleKeys, 'keys whose local reads the checker rejects').toBeGreaterThan(0)
         }
 
