@@ -291,7 +291,7 @@ export interface EngineOptions {
   readonly defaultDirectory: { siblings(): string[] } | undefined
 }
 
-/** Options of {@link StoreEngine.ready}. */
+/** Options of `store.ready()`. */
 export interface ReadyOptions extends WaitOptions {
   /**
    * Timeout in milliseconds, after which the call rejects with `ERR_TIMEOUT`. Defaults to the store's `lease` plus
