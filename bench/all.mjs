@@ -17,7 +17,6 @@ const COMMANDS = {
   'call-memory': 'node calls/call-memory.mjs',
   monitoring: 'node calls/observe.mjs calls',
   'large-messages': 'node calls/large-messages.mjs',
-  encryption: 'node calls/encryption.mjs',
   actors: 'node actors/actors.mjs',
   'actor-storage': 'node actors/actor-storage.mjs',
   'actor-deletions': 'node actors/deletions.mjs',

@@ -1,6 +1,7 @@
 /**
  * The headline comparison: the cost of a call and of a one-way message between two services, for Tsunagi and its
- * alternatives. Writes `results/compare.md` and `results/compare.svg`. Needs Linux, to read other processes' CPU time.
+ * alternatives, with and without encryption. Tsunagi's encrypted link is the one that it uses between machines. Writes
+ * `results/compare.md` and `results/compare.svg`. Needs `openssl`, and Linux to read other processes' CPU time.
  *
  *     node bench/calls/compare.mjs [--rounds 3] [--ms 1000] [--only proxy,tsunagi,json,join]
  */
@@ -14,58 +15,12 @@ import { Results } from '../harness/results.mjs'
 import { onPath, Stage } from '../harness/stage.mjs'
 import { judge } from '../harness/targets.mjs'
 import { count, microseconds, perSecond, preciseMicroseconds } from '../harness/units.mjs'
-import { nats } from '../participants/nats.mjs'
-import { erlang, tsunagi } from '../participants/nodes.mjs'
-import { join } from '../participants/participant.mjs'
-import { measureCalls, measureLatency, measureRows, measureSends } from '../work/efficiency.mjs'
+import { contenders } from '../participants/contenders.mjs'
+import { measureCalls, measureLargeSends, measureLatency, measureRows, measureSends } from '../work/efficiency.mjs'
 import { runJoin } from '../work/mesh.mjs'
 
 const COMMAND_TIMEOUT_MS = 120_000
-
-/**
- * @typedef {import('../participants/participant.mjs').Participant & Abilities} Contender
- * @typedef {object} Abilities
- * @property {'calls' | 'sends'} [only] set if it lacks the other kind of operation
- * @property {string} [broker] a server whose CPU time also counts
- */
-
-/** @param {string} program @returns {Pick<Contender, 'needs' | 'open'>} */
-const direct = (program) => ({
-  needs: [],
-  open: (stage) => join({ sender: stage.node(program), receiver: stage.node(program) }),
-})
-
-/** @type {readonly Contender[]} */
-const contenders = [
-  {
-    name: 'proxy',
-    title: 'Tsunagi typed proxy',
-    needs: [],
-    only: 'calls',
-    async open(stage) {
-      const pair = await tsunagi.open(stage)
-      await pair.receiver.ask('expose')
-      await pair.sender.ask('proxy')
-      return pair
-    },
-  },
-  { ...tsunagi, title: 'Tsunagi call and send' },
-  { name: 'json', title: 'JSON lines over node:net', ...direct('json-lines') },
-  { ...erlang, title: 'Erlang' },
-  { ...nats, title: 'nats.js', broker: 'nats-server' },
-  {
-    name: 'redis',
-    title: 'Redis pub/sub (ioredis)',
-    needs: ['redis-server'],
-    only: 'sends',
-    broker: 'redis-server',
-    open: async (stage) =>
-      join({ sender: stage.node('redis'), receiver: stage.node('redis') }, [await stage.redisServer()]),
-  },
-  { name: 'capnweb', title: "Cap'n Web", only: 'calls', ...direct('capnweb') },
-  { name: 'fastify', title: 'Fastify with undici', only: 'calls', ...direct('fastify') },
-  { name: 'grpc', title: 'grpc-js', only: 'calls', ...direct('grpc') },
-]
+const MEASURES = { calls: measureCalls, sends: measureSends, rows: measureRows, large: measureLargeSends }
 
 /** @type {(name: string, work: string) => [string, string, string]} */
 const cpu = (name, work) => [work, name, 'CPU ns']
@@ -118,30 +73,33 @@ const results = new Results()
 /** @type {Set<string>} */
 const notes = new Set()
 
-/** A failed measurement becomes a note in the report. @param {string} title @param {() => Promise<void>} measure */
+/**
+ * Gives a measurement its own stage, so that only its own broker is running. A failure becomes a note in the report.
+ *
+ * @param {string} title
+ * @param {(stage: Stage) => Promise<void>} measure
+ */
 async function attempt(title, measure) {
   console.error(title)
+  const stage = new Stage(COMMAND_TIMEOUT_MS)
+  stage.filledHeaps = true
   try {
-    await measure()
+    await measure(stage)
   } catch (error) {
     notes.add(`${title}: ${error instanceof Error ? error.message : error}`)
     process.exitCode = 1
+  } finally {
+    await stage.close()
   }
 }
 
-/** @param {Stage} stage @param {Contender} contender */
-async function measureContender(stage, { name, open, only, broker }) {
-  const pair = await open(stage)
-  try {
-    const pids = [pair.sender.pid, pair.receiver.pid, broker && stage.serverPid(broker)].filter(Boolean).map(Number)
-    if (only !== 'sends') {
-      results.add('calls', name, await measureCalls(pair, pids, ms))
-      results.add('calls', name, await measureLatency(pair))
-    }
-    if (only !== 'calls') results.add('sends', name, await measureSends(pair, pids, ms))
-    if (only !== 'sends' && name !== 'erlang') results.add('rows', name, await measureRows(pair, pids, ms))
-  } finally {
-    await Promise.all([pair.sender.close(), pair.receiver.close()])
+/** @param {Stage} stage @param {(typeof contenders)[number]} contender @param {boolean} isEncrypted */
+async function measureContender(stage, { name, open, works, broker }, isEncrypted) {
+  const pair = await open(stage, isEncrypted)
+  const pids = [pair.sender.pid, pair.receiver.pid, broker && stage.serverPid(broker)].filter(Boolean).map(Number)
+  for (const work of works) {
+    results.add(isEncrypted ? work : `plain ${work}`, name, await MEASURES[work](pair, pids, ms))
+    if (work === 'calls' && isEncrypted) results.add(work, name, await measureLatency(pair))
   }
 }
 
@@ -154,17 +112,14 @@ async function measureAll() {
     return missing === undefined && selected.includes(name)
   })
 
-  const stage = new Stage(COMMAND_TIMEOUT_MS)
-  stage.filledHeaps = true
-  try {
-    for (let round = 1; round <= rounds; round++) {
-      for (const it of present) await attempt(`${round}/${rounds}: ${it.title}`, () => measureContender(stage, it))
+  for (let round = 1; round <= rounds; round++) {
+    for (const it of present) {
+      await attempt(`${round}/${rounds}: ${it.title}`, (stage) => measureContender(stage, it, true))
+      await attempt(`${round}/${rounds}: ${it.title}, plain`, (stage) => measureContender(stage, it, false))
     }
-    if (selected.includes('join')) {
-      await attempt('the 101st node', async () => results.add('join', 'tsunagi', await runJoin(stage)))
-    }
-  } finally {
-    await stage.close()
+  }
+  if (selected.includes('join')) {
+    await attempt('the 101st node', async (stage) => results.add('join', 'tsunagi', await runJoin(stage)))
   }
 }
 
@@ -180,13 +135,20 @@ function cpuPanel(title, work) {
 
 function report() {
   const tables = [
-    table('Calls and one-way messages', results, contenders, [
+    table('Encrypted calls and one-way messages', results, contenders, [
       ['CPU per call', 'calls', 'CPU ns', preciseMicroseconds],
       ['Calls', 'calls', 'per second', perSecond],
       ['Latency', 'calls', 'p50 ns', microseconds],
       ['CPU per call, 100 rows', 'rows', 'CPU ns', preciseMicroseconds],
       ['CPU per message', 'sends', 'CPU ns', preciseMicroseconds],
       ['Messages', 'sends', 'per second', perSecond],
+      ['CPU per 1 MiB message', 'large', 'CPU ns', preciseMicroseconds],
+    ]),
+    table('CPU time without encryption', results, contenders, [
+      ['Call', 'plain calls', 'CPU ns', preciseMicroseconds],
+      ['Call, 100 rows', 'plain rows', 'CPU ns', preciseMicroseconds],
+      ['Message', 'plain sends', 'CPU ns', preciseMicroseconds],
+      ['1 MiB message', 'plain large', 'CPU ns', preciseMicroseconds],
     ]),
     {
       title: 'Targets',
@@ -207,9 +169,9 @@ function report() {
     notes: [...notes],
   })
   const chart = barChart([
-    cpuPanel('CPU time per call, 64 callers (lower is better)', 'calls'),
-    cpuPanel('CPU time per call that returns 100 rows, 8 callers (lower is better)', 'rows'),
-    cpuPanel('CPU time per one-way message (lower is better)', 'sends'),
+    cpuPanel('CPU time per encrypted call, 64 callers (lower is better)', 'calls'),
+    cpuPanel('CPU time per encrypted call that returns 100 rows, 8 callers (lower is better)', 'rows'),
+    cpuPanel('CPU time per encrypted one-way message (lower is better)', 'sends'),
   ])
 
   const folder = new URL('../results/', import.meta.url)

@@ -1,8 +1,11 @@
 /** Cap'n Web over one WebSocket. */
 import { once } from 'node:events'
+import * as http from 'node:http'
+import * as https from 'node:https'
 import { newWebSocketRpcSession, RpcTarget } from 'capnweb'
 import { WebSocket, WebSocketServer } from 'ws'
 import { callers } from '../harness/callers.mjs'
+import { readCertificates } from '../harness/certificates.mjs'
 import { lists } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 
@@ -25,14 +28,18 @@ class Bench extends RpcTarget {
 let stub
 
 await serveCommands({
-  async listen() {
-    const server = new WebSocketServer({ host: '127.0.0.1', port: 0 })
-    server.on('connection', (socket) => newWebSocketRpcSession(/** @type {any} */ (socket), new Bench()))
-    await once(server, 'listening')
+  async listen(certificates) {
+    const server = certificates ? https.createServer(readCertificates(certificates)) : http.createServer()
+    const sockets = new WebSocketServer({ server })
+    sockets.on('connection', (socket) => newWebSocketRpcSession(/** @type {any} */ (socket), new Bench()))
+    await once(server.listen(0, '127.0.0.1'), 'listening')
     return { address: /** @type {import('node:net').AddressInfo} */ (server.address()).port }
   },
-  connect(port) {
-    stub = newWebSocketRpcSession(`ws://127.0.0.1:${port}`)
+  connect(port, certificates) {
+    const socket = certificates
+      ? new WebSocket(`wss://127.0.0.1:${port}`, { ca: readCertificates(certificates).ca })
+      : new WebSocket(`ws://127.0.0.1:${port}`)
+    stub = newWebSocketRpcSession(/** @type {any} */ (socket))
   },
   ...callers({ echo: async (map) => await stub.echo(map), list: async (name) => await stub.list(name) }),
 })

@@ -1,5 +1,6 @@
 /** One-way messages through Redis pub/sub: JSON, with ioredis's automatic pipelining. */
 import { Redis } from 'ioredis'
+import { readCertificates } from '../harness/certificates.mjs'
 import { reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
@@ -11,15 +12,22 @@ const tally = new Tally()
 /** @type {Redis} */
 let redis
 
+/** @param {string} port @param {string} [certificates] */
+const serverAt = (port, certificates) => ({
+  host: '127.0.0.1',
+  port: Number(port),
+  ...(certificates && { tls: { ca: readCertificates(certificates).ca } }),
+})
+
 await serveCommands({
-  async listen(port) {
-    redis = new Redis({ host: '127.0.0.1', port: Number(port) })
+  async listen(port, certificates) {
+    redis = new Redis(serverAt(port, certificates))
     redis.on('message', (_channel, text) => tally.take(JSON.parse(text).id))
     await redis.subscribe('bench')
     return { address: port }
   },
-  async connect(port) {
-    redis = new Redis({ host: '127.0.0.1', port: Number(port), enableAutoPipelining: true })
+  async connect(port, certificates) {
+    redis = new Redis({ ...serverAt(port, certificates), enableAutoPipelining: true })
     await redis.ping()
   },
   arm: (_payload, count) => tally.arm(Number(count)),

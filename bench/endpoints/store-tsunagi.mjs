@@ -38,11 +38,11 @@ await serveCommands({
   async join(name) {
     await node.connect(name)
   },
-  /** `-` stands for none. */
-  async open(members, directory, nodes) {
-    const names = members === '-' ? undefined : members.split(',')
+  /** `trusted` lists the nodes that may define functions. `-` stands for none. */
+  async open(trusted, directory, nodes) {
+    const names = trusted === '-' ? undefined : trusted.split(',')
     store = node.store({
-      ...(names === undefined ? {} : { members: names, functions: { from: names } }),
+      ...(names === undefined ? {} : { functions: { from: names } }),
       ...(directory === '-' ? {} : { directory }),
     })
     await store.ready({ ...wait, nodes: Number(nodes) })

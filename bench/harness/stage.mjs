@@ -149,16 +149,15 @@ export class Stage {
   }
 
   /** The port of a redis-server without persistence that waits for slow readers instead of cutting them off. */
-  redisServer() {
+  redisServer(isEncrypted = false) {
     const patient = ['--client-output-buffer-limit', 'pubsub 0 0 0', '--save', '']
-    return this.#server('redis-server', (port) => [
-      'redis-server',
-      '--port',
-      `${port}`,
-      '--bind',
-      '127.0.0.1',
-      ...patient,
-    ])
+    return this.#server(`redis-server${isEncrypted ? ' with TLS' : ''}`, (port) => {
+      const command = ['redis-server', '--bind', '127.0.0.1', ...patient]
+      if (!isEncrypted) return [...command, '--port', `${port}`]
+      const folder = this.certificates()
+      const files = ['--tls-cert-file', `${folder}/node.crt`, '--tls-key-file', `${folder}/node.key`]
+      return [...command, '--port', '0', '--tls-port', `${port}`, '--tls-auth-clients', 'no', ...files]
+    })
   }
 
   /** The process ID of a server that has been started. @param {string} program */

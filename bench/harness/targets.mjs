@@ -154,7 +154,7 @@ export const targets = [
   { title: 'peek', ours: ['store read', 'tsunagi', 'peek/s'], atLeast: 10e6, unit: perSecond },
   { title: 'get of an existing key', ours: ['store read', 'tsunagi', 'get/s'], atLeast: 2e6, unit: perSecond },
   {
-    title: 'puts at `majority` of three members',
+    title: 'puts at `majority` of three nodes',
     ours: ['store put', 'tsunagi', 'puts/s'],
     atLeast: 50e3,
     unit: perSecond,

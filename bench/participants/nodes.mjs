@@ -119,6 +119,14 @@ export const erlang = {
   open: pair(erlangNode, erlangNode),
 }
 
+/** @type {Participant} */
+export const erlangEncrypted = {
+  name: 'erlang-tls',
+  title: 'Erlang → Erlang, TLS',
+  needs: ['erl', 'erlc', 'epmd', 'openssl'],
+  open: pair(secureErlangNode, secureErlangNode),
+}
+
 /** The same over TLS. @type {readonly Participant[]} */
 export const secureNodes = [
   {
@@ -139,10 +147,5 @@ export const secureNodes = [
     needs: ['erl', 'erlc', 'epmd', 'openssl'],
     open: pair(secureErlangNode, secureTsunagiNode),
   },
-  {
-    name: 'erlang-tls',
-    title: 'Erlang → Erlang, TLS',
-    needs: ['erl', 'erlc', 'epmd', 'openssl'],
-    open: pair(secureErlangNode, secureErlangNode),
-  },
+  erlangEncrypted,
 ]

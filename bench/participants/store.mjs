@@ -11,10 +11,10 @@
  * @property {(stage: Stage, processes?: number) => Promise<Endpoint[]>} open processes that share a store
  */
 
-const members = 3
+const nodes = 3
 
-/** @param {Stage} stage @param {boolean} onDisk @param {number} [processes] those above the members use the store, too */
-async function mesh(stage, onDisk, processes = members) {
+/** @param {Stage} stage @param {boolean} onDisk @param {number} [processes] those above three do not vote */
+async function mesh(stage, onDisk, processes = nodes) {
   const names = Array.from({ length: processes }, () => stage.nodeName('store'))
   const endpoints = names.map(() => stage.node('store-tsunagi'))
   for (const [i, endpoint] of endpoints.entries()) {
@@ -22,10 +22,9 @@ async function mesh(stage, onDisk, processes = members) {
     for (const name of names.slice(0, i)) await endpoint.ask('join', name)
   }
   const opened = await Promise.all(
-    endpoints.map((endpoint, i) => {
-      const voters = names.slice(0, members).join(',')
-      return endpoint.ask('open', voters, onDisk ? stage.folder(names[i] ?? '') : '-', processes - 1)
-    }),
+    endpoints.map((endpoint, i) =>
+      endpoint.ask('open', names.join(), onDisk ? stage.folder(names[i] ?? '') : '-', processes - 1),
+    ),
   )
   // Send writes to a follower, which is the common case.
   const first = opened.findIndex(({ loader }, i) => loader !== names[i])
@@ -43,18 +42,18 @@ async function client(stage, program, port = 0) {
 export const keepers = [
   {
     name: 'tsunagi',
-    title: `Tsunagi, ${members} members`,
+    title: `Tsunagi, ${nodes} nodes in memory`,
     needs: [],
     works: ['read', 'put', 'cache', 'update', 'lock', 'compute', 'functions', 'increment', 'join'],
-    nodes: members,
+    nodes,
     open: (stage, processes) => mesh(stage, false, processes),
   },
   {
     name: 'tsunagi-disk',
-    title: `Tsunagi, ${members} members with disks`,
+    title: `Tsunagi, ${nodes} nodes with disks`,
     needs: [],
     works: ['put', 'update', 'lock', 'compute'],
-    nodes: members,
+    nodes,
     open: (stage) => mesh(stage, true),
   },
   {

@@ -11,7 +11,7 @@
  * - `memory`: one process holds the queues, and Redis has no persistence.
  * - `copies`: three processes hold replicas. Redis runs alone, and then with two replicas. It replicates
  *   asynchronously, whereas Tsunagi replies only when another node has the change.
- * - `disks`: three members with a `directory`, and both Redis setups with `appendfsync always`.
+ * - `disks`: three processes with a `directory`, and both Redis setups with `appendfsync always`.
  * - `killed`: the time until a killed worker's job is retried, even if that process served the queues. With Redis, this
  * takes a minute.
  */
@@ -34,12 +34,12 @@ const now = () => Number(process.hrtime.bigint()) / 1e6
 if (process.send === undefined) await measure()
 else await run(JSON.parse(/** @type {string} */ (process.argv[2])))
 
-/** @typedef {{ name: string, names: string[], epmd: number, redis?: number, members?: string[], directory?: string, serve?: boolean }} Part */
+/** @typedef {{ name: string, names: string[], epmd: number, redis?: number, directory?: string, serve?: boolean }} Part */
 
 /** @typedef {'redis' | 'replicated' | 'tsunagi'} Kind */
 
 /** One process: `serve…`, `add` or `work…`. @param {Part} part */
-async function run({ name, names, epmd, redis, members, directory, serve = name.startsWith('serve') }) {
+async function run({ name, names, epmd, redis, directory, serve = name.startsWith('serve') }) {
   const { Queue, Worker } = await import('bullmq')
   /** @type {any} */
   let connection = { host: '127.0.0.1', port: redis }
@@ -51,8 +51,7 @@ async function run({ name, names, epmd, redis, members, directory, serve = name.
     const options = { name, cookie: 'bench', epmd: { port: epmd }, connectTo, listen: { host: '127.0.0.1' } }
     const logger = { debug() {}, info() {}, warn() {}, error: console.error }
     const node = await startNode({ ...options, stores: 'memory:', logger })
-    const kept = members === undefined ? {} : { members, ...(members.includes(name) ? { directory } : {}) }
-    connection = { node, serve, ...kept }
+    connection = { node, serve, ...(serve && directory && { directory }) }
     factory = /** @type {any} */ (createTsunagiBackend)
   }
   const isWorker = name.startsWith('work')
@@ -107,7 +106,7 @@ async function run({ name, names, epmd, redis, members, directory, serve = name.
     process.send?.((await steps[step]?.(count)) ?? null),
   )
   process.on('disconnect', () => process.exit())
-  if (members === undefined) await it.waitUntilReady()
+  await it.waitUntilReady()
   process.send?.('ready')
 }
 
@@ -160,10 +159,9 @@ async function round(kind, mode, workers, jobs, warmUp) {
     kind !== 'tsunagi' ? [] : Array.from({ length: mode === 'memory' ? 1 : 3 }, (_, i) => `serve${i}@127.0.0.1`)
   const names = [...serving, 'add@127.0.0.1', ...Array.from({ length: workers }, (_, i) => `work${i}@127.0.0.1`)]
   const common = { names, epmd: port(), redis: redis?.port }
-  const members = mode === 'disks' && kind === 'tsunagi' ? serving : undefined
   const children = await Promise.all(
     names.map(async (name) => {
-      const part = { ...common, name, members, directory: join(directory, name) }
+      const part = { ...common, name, directory: mode === 'disks' ? join(directory, name) : undefined }
       const child = fork(fileURLToPath(import.meta.url), [JSON.stringify(part)])
       await once(child, 'message')
       return child

@@ -5,6 +5,7 @@
  *
  * Every node and server is a process with its own directory. The writer is one of the nodes, and not the loader if there
  * are three. The last release has `members`, which was its setting with a quorum. CPU time is the sum over all processes.
+ * Today's nodes encrypt their links, as they do between machines, and the other sides do not.
  * The sides take turns, and each figure is the median of the rounds or of their ratios.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -88,7 +89,8 @@ async function startNodes(kind, size, root) {
   const common = { cluster: `${kind}${size}`, cookie: 'bench', epmd: { port: await freePort() } }
   const start = (/** @type {string} */ name) => {
     const stores = { directory: join(root, name), ...(kind === 'released' && size > 1 && { members: names }) }
-    return startChild(import.meta.url, { kind, options: { ...common, name, stores }, ms: values.ms })
+    const options = { ...common, name, stores, ...(kind === 'today' && { plaintext: 'never' }) }
+    return startChild(import.meta.url, { kind, options, ms: values.ms })
   }
   const children = await Promise.all(names.map(start))
   await Promise.all(children.map((ask) => ask('join', size)))
