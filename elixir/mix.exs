@@ -5,7 +5,7 @@ defmodule Tsunagi.MixProject do
     [
       app: :tsunagi,
       name: "Tsunagi",
-      version: "2.0.0-dev",
+      version: "2.0.0",
       description: "Calls JavaScript functions, npm packages and Node.js services from Elixir.",
       elixir: "~> 1.14",
       deps: deps(Mix.env()),
