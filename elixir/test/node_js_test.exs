@@ -30,6 +30,15 @@ defmodule NodeJSTest do
     assert {:noproc, _} = catch_exit(NodeJS.call("common", [], name: Missing))
   end
 
+  test "gives each call a process to itself, even after a timeout" do
+    render = fn user, options -> NodeJS.call({"functions.mjs", :render}, [user, 30], options) end
+    assert 1..4 |> Task.async_stream(&render.(&1, [])) |> Enum.map(&elem(&1, 1)) == Enum.map(1..4, &{:ok, &1})
+
+    pid = NodeJS.call!({"functions.mjs", :pid})
+    assert NodeJS.call({"functions.mjs", :wait}, [60_000], timeout: 50) == {:error, "Call timed out."}
+    assert NodeJS.call!({"functions.mjs", :pid}) != pid
+  end
+
   test "modules can require others by their path below the folder" do
     assert NodeJS.call!("inner/by-path") == "from common.js"
   end

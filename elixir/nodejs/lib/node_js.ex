@@ -8,9 +8,8 @@ defmodule NodeJS do
 
       NodeJS.call!({"server", :render}, ["Page", %{title: "Hello"}])
 
-  Results, including binary data and dates, are converted as by `JSON.stringify`. Unlike in `nodejs`, each process runs
-  many calls concurrently. If your functions need exclusive use of a process, start the supervisor with
-  `concurrency: 1`.
+  Results, including binary data and dates, are converted as by `JSON.stringify`. As in `nodejs`, each process runs
+  one call at a time. If your functions keep no per-call state in globals, a higher `:concurrency` lets them overlap.
   """
 
   alias Tsunagi.JS
@@ -36,7 +35,7 @@ defmodule NodeJS do
       resolution = %{"NODE_PATH" => "#{path}#{separator}#{path}/node_modules", "TSUNAGI_RESOLVE" => "nodejs"}
       env = Enum.into(Keyword.get(options, :env, []), resolution, fn {name, value} -> {to_string(name), value} end)
 
-      options |> Keyword.put_new(:name, __MODULE__) |> Keyword.put(:env, env) |> JS.start_link()
+      [name: __MODULE__, concurrency: 1] |> Keyword.merge(options) |> Keyword.put(:env, env) |> JS.start_link()
     end
 
     @doc "Stops the pool that was started without a name."

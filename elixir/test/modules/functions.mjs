@@ -54,3 +54,11 @@ export const blockLater = async (file) => {
   return process.pid
 }
 export const openAndWait = (name) => opened(name) && pass('never')
+
+let page
+/** Keeps its state in a global, so calls must not overlap. */
+export async function render(user, ms) {
+  page = user
+  await wait(ms)
+  return page
+}
