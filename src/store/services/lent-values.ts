@@ -77,11 +77,16 @@ export class LentValues {
 
   /** Must be called after the call itself has set a key to an object. If that is the lent object, further edits still count. */
   replaced(key: string, value: Term, encoded: Uint8Array): void {
-    const isLent = this.#loans.get(key)?.value === value
     this.#releaseSuperseded(key, value, encoded)
+    if (!this.renew(key, value)) this.#copied.set(key, [value, encoded])
+  }
+
+  /** Like {@link LentValues.replaced}, but never watches another object. Returns whether `value` is the lent one. */
+  renew(key: string, value: Term): boolean {
+    const isLent = this.#loans.get(key)?.value === value
     this.forget(key)
     if (isLent) this.add(key, value)
-    else this.#copied.set(key, [value, encoded])
+    return isLent
   }
 
   /** Stops watching an object that is set again, or whose edits are all in the new value, as in `set(key, { ...cart })`. */

@@ -27,8 +27,9 @@ interface StateLimits {
  * before any reply that could depend on it is sent.
  *
  * A handler can edit the objects that it has read, and they are stored when it succeeds. Code outside a call, such as a
- * timer or a shared queue, reads copies and has to `set` what it edits, or the calls that are running fail. `set` stores
- * a copy of any other object, so a handler fails if it edits that object without setting it again.
+ * timer, can do so until its next `await`. After that, or with `longPolls`, it has to `set` what it edits, or the calls
+ * that are running fail. `set` stores a copy of any other object, so a handler fails if it edits that object without
+ * setting it again.
  */
 export interface ServiceState {
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
@@ -104,13 +105,17 @@ export class ServiceStateImpl implements ServiceState {
   get<T extends Sendable = Term>(key: Key, ...rest: unknown[]): T | undefined {
     rejectSecondArgument(rest, 'state.get()', 'For a default value, write state.get(key) ?? fallback')
     const text = keyText('', key)
-    this.#draft.publishEdits(text, this.#reader)
-    return (this.#reader?.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
+    const reader = this.#reader
+    this.#draft.publishEdits(text, reader)
+    this.#noteRead(text)
+    return (reader.lent?.get(text) ?? this.#lend(text, this.#draft.read(text))) as T | undefined
   }
 
   has(key: Key, ...rest: unknown[]): boolean {
     rejectSecondArgument(rest, 'state.has()', 'Call it once for each key')
-    return this.#draft.has(keyText('', key))
+    const text = keyText('', key)
+    this.#noteRead(text)
+    return this.#draft.has(text)
   }
 
   set(key: Key, value: Sendable, ignored?: unknown): this {
@@ -135,34 +140,43 @@ export class ServiceStateImpl implements ServiceState {
       if (typeof value === 'object' && value !== null) encoded = (snapshot as unknown as EncodedTerm).bytes
     }
 
-    const call = this.#reader
-    if (call !== undefined && encoded !== undefined) this.#lentTo(call).replaced(text, value as Term, encoded)
-    else call?.lent?.forget(text)
+    const reader = this.#reader
+    if (encoded === undefined) reader.lent?.forget(text)
+    else if (reader.isRunning) this.#lentTo(reader).replaced(text, value as Term, encoded)
+    else reader.lent?.renew(text, value as Term)
     this.#changed()
     return this
   }
 
-  /** The running call that the current code belongs to. */
-  get #reader(): Transaction | undefined {
+  /** The running call that the current code belongs to, or else {@link Draft.outside}. */
+  get #reader(): Transaction {
     const call = this.#call ?? this.#draft.transaction
-    return call?.isRunning ? call : undefined
+    return call?.isRunning ? call : this.#draft.outside
+  }
+
+  #noteRead(key: string): void {
+    if (!this.#reader.isRunning) this.#draft.readOutside(key)
   }
 
   /** Remembers an object that has been read, so that its edits can be stored or reported. */
   #lend(key: string, value: Term): Term {
     if (typeof value !== 'object' || value === null) return value
-    const call = this.#reader
-    if (call === undefined) this.#draft.strays.add(key, value, this.#terms)
-    else {
-      this.#draft.strays.checkKey(key)
-      this.#lentTo(call).add(key, value)
-    }
+    const reader = this.#reader
+    if (reader.isRunning) this.#draft.strays.checkKey(key)
+    else this.#draft.strays.add(key, value, this.#terms)
+
+    // A view of a failed call must change nothing. If handlers overlap, the code may belong to any of them.
+    const isLent = reader.isRunning || !(this.#draft.allowsOverlap || this.#call?.outcome === 'rolled-back')
+    if (isLent) this.#lentTo(reader).add(key, value)
     return value
   }
 
-  #lentTo(call: Transaction): LentValues {
-    const store = (edited: string, result: Term): unknown => this.viewFor(call).set(edited, result)
-    return call.lent ?? this.#draft.lendTo(call, new LentValues(this.#terms, store))
+  #lentTo(reader: Transaction): LentValues {
+    const store = (edited: string, result: Term): void => {
+      if (!reader.isRunning) this.#draft.editedOutside()
+      this.viewFor(reader).set(edited, result)
+    }
+    return reader.lent ?? this.#draft.lendTo(reader, new LentValues(this.#terms, store))
   }
 
   #grows(key: string, value: Sendable): boolean {
@@ -181,7 +195,8 @@ export class ServiceStateImpl implements ServiceState {
     rejectArgument(ignored, 'state.entries()', FILTER_ADVICE)
     for (const [key, listed] of this.#entries()) {
       const value = this.#draft.publishEdits(key, this.#reader) ? this.#draft.read(key) : listed
-      yield [key, (this.#reader?.lent?.get(key) ?? this.#lend(key, value)) as T]
+      this.#noteRead(key)
+      yield [key, (this.#reader.lent?.get(key) ?? this.#lend(key, value)) as T]
     }
   }
 
@@ -191,7 +206,11 @@ export class ServiceStateImpl implements ServiceState {
   }
 
   *#entries(): Generator<readonly [key: string, value: Term], void, undefined> {
-    for (const entry of this.#draft.entries()) if (entry[1] !== undefined && !isInternal(entry[0])) yield entry
+    for (const entry of this.#draft.entries()) {
+      if (isInternal(entry[0])) continue
+      this.#noteRead(entry[0])
+      if (entry[1] !== undefined) yield entry
+    }
   }
 
   [Symbol.iterator](): Generator<[key: string, value: Term], void, undefined> {

@@ -19,9 +19,8 @@ interface Copy {
 /**
  * The objects that code outside any call has read from a service's state while handlers were running.
  *
- * That code may work for a handler, as a shared queue does, or be an unrelated timer, and nothing tells the two apart.
- * Dropping its edit could lose an acknowledged change, and storing it could store a timer's scratch copy. So an edit that
- * no `set` follows fails the running calls.
+ * That code may work for a handler, as a shared queue does, so dropping its edit could lose an acknowledged change. An
+ * edit that `Draft.outside` does not store, and that no `set` follows, therefore fails the running calls.
  */
 export class StrayCopies {
   readonly #running: ReadonlySet<Transaction>

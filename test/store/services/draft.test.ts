@@ -8,7 +8,10 @@ const MIB = 1024 * 1024
 
 function draftOver(values: Record<string, Term> = { key: 'stored' }) {
   const stored = new Map(Object.entries(values))
-  const draft = new Draft({ read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored })
+  const draft = new Draft(
+    { read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored },
+    expect.unreachable,
+  )
   onTestFinished(() => draft.close())
 
   /** Starts a call that is still running after `handler`. */

@@ -11,16 +11,19 @@ async function serve(options = {}) {
   const cluster = await startCluster(1, { logger: silentLogger })
   const [node] = cluster.nodes
   const handlers: ((state) => unknown)[] = []
-  const started = deferred()
+  const instances: unknown[] = []
   node.store().service('x', (shared) => {
-    started.resolve(shared)
+    instances.push(shared)
     return { ...options, handleCall: (index, { state }) => handlers[index](state) }
   })
   const run = (handler) => node.service('x').call(handlers.push(handler) - 1)
   await run((state) => void state.set('cart', { items: ['tea'] }).set('ids', new Set(['a'])))
   return {
     run,
-    shared: await started.promise,
+    instances,
+    get shared() {
+      return instances.at(-1)
+    },
     items: () => run((state) => state.get('cart')?.items),
     sequence: () => storeInternals(node.store()).core.engine.status().sequence,
     [Symbol.asyncDispose]: () => cluster.close(),
@@ -99,13 +102,12 @@ it('a handler that only reads objects writes nothing', async () => {
   expect(service.sequence()).toBe(before)
 })
 
-it('an object that was passed to set(), or read outside a call, is a copy', async () => {
+it('an object that was passed to set() is a copy', async () => {
   await using service = await serve()
   const defaults = { items: [] }
   await service.run((state) => {
     state.set('cart', defaults).get('cart').items.push('cake')
   })
-  service.shared.get('cart').items.push('not stored')
   expect([await service.items(), defaults.items]).toEqual([['cake'], []])
 })
 
@@ -191,44 +193,109 @@ it('an assignment to the state throws, even outside strict mode', async () => {
   expect(() => assign(service.shared)).toThrow(TypeError)
 })
 
-describe.each([false, true])('with longPolls: %s, code in another async context', (longPolls) => {
-  /** Runs `work` in the test's own async context, while a handler waits for it. */
-  async function whileHandlerWaits(service, work, before = (_state) => {}) {
-    const [started, done] = [deferred(), deferred()]
-    const call = service.run(async (state) => {
-      before(state)
-      started.resolve()
-      await done.promise
-    })
-    await started.promise
-    await work(service.shared)
-    done.resolve()
-    return call
-  }
+/** Runs `work` in the test's own async context, while a handler waits for it. */
+async function whileHandlerWaits(service, work, before = (_state) => {}, after = (_state) => {}) {
+  const [started, done] = [deferred(), deferred()]
+  const call = service.run(async (state) => {
+    before(state)
+    started.resolve()
+    await done.promise
+    after(state)
+  })
+  await started.promise
+  await work(service.shared)
+  done.resolve()
+  return call
+}
+
+const EDITS_AT_ONCE = [
+  ['get()', (shared) => shared.get('cart').items.push('cake')],
+  ['entries()', (shared) => new Map(shared).get('cart').items.push('cake')],
+  ['the first of two reads', (shared) => [shared.get('cart'), shared.get('cart')][0].items.push('cake')],
+]
+const markAsPaid = (state) => void state.set('cart', { ...state.get('cart'), isPaid: true })
+
+describe('a timer', () => {
+  const decline = () => expect.unreachable('declined')
+
+  it.each(EDITS_AT_ONCE)('can edit an object from %s, even while a handler waits', async (_, edit) => {
+    await using service = await serve()
+    edit(service.shared)
+    expect(await service.items()).toEqual(['tea', 'cake'])
+
+    await whileHandlerWaits(service, edit, undefined, markAsPaid)
+    expect(await service.run((state) => state.get('cart'))).toEqual({ items: ['tea', 'cake', 'cake'], isPaid: true })
+    expect(service.instances).toHaveLength(1)
+  })
+
+  it('can go on editing an object that it has set again', async () => {
+    await using service = await serve()
+    const cart = service.shared.get('cart')
+    service.shared.set('cart', cart)
+    cart.items.push('cake')
+    expect(await service.items()).toEqual(['tea', 'cake'])
+  })
+
+  it('fails its instance if the edit cannot be stored', async () => {
+    await using service = await serve()
+    service.shared.get('cart').items.push(() => {})
+    await expect.poll(() => service.instances).toHaveLength(2)
+    expect(await service.items()).toEqual(['tea'])
+  })
 
   it.each([
-    ['get()', (shared) => shared.get('cart').items.push('cake')],
-    ['entries()', (shared) => new Map(shared).get('cart').items.push('cake')],
-    ['the first of two reads', (shared) => [shared.get('cart'), shared.get('cart')][0].items.push('cake')],
-    ['before an await', (shared) => setImmediate(shared.get('cart')).then((cart) => cart.items.push('cake'))],
-  ])('fails the waiting call if it edits an object from %s and does not set it', async (_, edit) => {
-    await using service = await serve({ longPolls })
-    const call = whileHandlerWaits(service, edit, (state) => state.set('count', 1))
-    await expect(call).rejects.toThrow('state.set("cart", value)')
-    expect(await service.run(async (state) => [state.get('cart').items, state.has('count')])).toEqual([['tea'], false])
+    ['get()', (shared) => shared.set('total', shared.get('pending')).set('pending', 0)],
+    ['has()', (shared) => shared.set('total', shared.has('pending'))],
+    ['keys()', (shared) => shared.set('total', [...shared.keys()].length)],
+    ['an edit, which may be for the call', (shared) => shared.get('cart').items.push('cake')],
+  ])('is undone with a failed call on which it depends through %s, and the service restarts', async (_, settle) => {
+    await using service = await serve()
+    const call = whileHandlerWaits(service, settle, (state) => state.set('pending', 100), decline)
+
+    await expect(call).rejects.toThrow('declined')
+    const rest = await service.run((state) => [[...state.keys()].sort(), state.get('cart').items])
+    expect(rest).toEqual([['cart', 'ids'], ['tea']])
+    expect(service.instances).toHaveLength(2)
   })
+
+  it('keeps what it has built on a call that succeeds', async () => {
+    await using service = await serve()
+    const settle = (shared) => shared.set('total', shared.get('pending'))
+    await whileHandlerWaits(service, settle, (state) => state.set('pending', 100))
+    expect(await service.run((state) => state.get('total'))).toBe(100)
+  })
+
+  it.each([
+    ['has only read its change', (shared) => shared.get('pending'), undefined],
+    ['has read other keys', (shared) => shared.set('total', shared.get('ids').size), 1],
+  ])('is not affected by a failed call if it %s', async (_, work, total) => {
+    await using service = await serve()
+    const call = whileHandlerWaits(service, work, (state) => state.set('pending', 100), decline)
+
+    await expect(call).rejects.toThrow('declined')
+    service.shared.set('later', 1)
+    expect(await service.run((state) => [state.get('total'), state.get('later')])).toEqual([total, 1])
+    expect(service.instances).toHaveLength(1)
+  })
+})
+
+describe.each([false, true])('with longPolls: %s, code in another async context', (longPolls) => {
+  const editLater = (shared) => setImmediate(shared.get('cart')).then((cart) => cart.items.push('cake'))
+
+  it.each([...(longPolls ? EDITS_AT_ONCE : []), ['before an await', editLater]])(
+    'fails the waiting call if it edits an object from %s and does not set it',
+    async (_, edit) => {
+      await using service = await serve({ longPolls })
+      const call = whileHandlerWaits(service, edit, (state) => state.set('count', 1))
+      await expect(call).rejects.toThrow('state.set("cart", value)')
+      const rest = await service.run(async (state) => [state.get('cart').items, state.has('count')])
+      expect(rest).toEqual([['tea'], false])
+    },
+  )
 
   it('fails the waiting call if that then overwrites the edit with what it has read', async () => {
     await using service = await serve({ longPolls })
-    const [started, done] = [deferred(), deferred()]
-    const call = service.run(async (state) => {
-      started.resolve()
-      await done.promise
-      state.set('cart', { ...state.get('cart'), isPaid: true })
-    })
-    await started.promise
-    service.shared.get('cart').items.push('cake')
-    done.resolve()
+    const call = whileHandlerWaits(service, editLater, undefined, markAsPaid)
     await expect(call).rejects.toThrow('state.set("cart", value)')
   })
 

@@ -8,7 +8,10 @@ import { MAX_KEY_BYTES } from '../../../src/store/values/keys.ts'
 
 function stateOver(values: Record<string, Term> = {}, full?: string) {
   const stored = new Map(Object.entries(values))
-  const draft = new Draft({ read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored })
+  const draft = new Draft(
+    { read: (key) => stored.get(key), has: (key) => stored.has(key), entries: () => stored },
+    expect.unreachable,
+  )
   onTestFinished(() => draft.close())
   const changed = vi.fn()
   return { changed, draft, state: new ServiceStateImpl(draft, {}, changed, { prefix: 'é/', full: () => full }) }
@@ -17,12 +20,13 @@ function stateOver(values: Record<string, Term> = {}, full?: string) {
 it.each<[string, (state: ServiceState) => unknown]>([
   ['get()', (state) => state.get('map')],
   ['entries()', (state) => [...state.entries()][0]?.[1]],
-])('editing an uncommitted Map from %s does not change the state', (_, read) => {
+])('editing an uncommitted Map from %s after an await does not change the state', async (_, read) => {
   const { draft, state } = stateOver()
   const original = new Map([[1, 1]])
   state.set('map', original)
   original.set(2, 2)
   const copy = read(state) as Map<number, number>
+  await Promise.resolve()
   copy.set(3, 3)
   const written = decode(encode(draft.take().get('map')))
   expect([state.get('map'), written]).toEqual([new Map([[1, 1]]), new Map([[1, 1]])])
