@@ -108,8 +108,10 @@ export class TypeRegistry {
     const { prototype } = type.class
     this.#errors.set(type.name, type)
     if (!this.#errorsByPrototype.has(prototype)) this.#errorsByPrototype.set(prototype, type)
-    if (!hasPrivateMembers(type.class)) return
-    this.warnOnce(`types.${type.name} loses its #private members when it is sent: register { is, encode, decode }`)
+    if (type.fields !== undefined || !hasPrivateMembers(type.class)) return
+    const expected =
+      'a codec { is, encode, decode }, or { class, fields } to do without the #private members of this class'
+    throw new OptionError(`types.${type.name}`, type.class, expected)
   }
 
   /** Returns undefined if the value's type is not registered. @throws EncodeError */

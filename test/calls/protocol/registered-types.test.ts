@@ -176,14 +176,19 @@ describe('a registered error', () => {
     expect(() => error.rows).toThrow(/the field rows of types.ImportError was not sent.*65536 bytes/)
   })
 
-  it('keeps its fields by default, and causes one warning for each way in which it loses some', async () => {
+  it('cannot have #private members, unless its fields are listed', async () => {
     class Sealed extends Error {
       readonly #status = 1
       status = () => this.#status
     }
+    await expect(pair({}, { Sealed })).rejects.toThrow(/types.Sealed.*#private members/)
+    await expect(pair({}, { Sealed: { class: Sealed, fields: [] } })).resolves.toBeDefined()
+  })
+
+  it('keeps its fields by default, and causes one warning if it loses one', async () => {
     const { provider, caller, warnings } = await pair(
       { types: { ApiError, OverLimit } },
-      { Sealed, ApiError, OverLimit: types.OverLimit },
+      { ApiError, OverLimit: types.OverLimit },
     )
     provider.expose({
       shop: { fail: (i: number) => Promise.reject(i < 2 ? new ApiError(401, '') : new OverLimit(price)) },
@@ -191,10 +196,7 @@ describe('a registered error', () => {
     for (let i = 0; i < 4; i++) await expect(caller.proxy('shop').fail?.(i)).rejects.toBeInstanceOf(ApiError)
     await expect(caller.proxy('shop').fail?.(0)).rejects.toMatchObject({ status: 401 })
 
-    expect(warnings).toEqual([
-      expect.stringContaining('types.Sealed loses its #private members'),
-      expect.stringContaining('the field limit of types.OverLimit was not sent'),
-    ])
+    expect(warnings).toEqual([expect.stringContaining('the field limit of types.OverLimit was not sent')])
   })
 })
 
