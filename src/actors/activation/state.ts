@@ -8,8 +8,9 @@ import { checkRestored, findTypeFailure } from '../../erlang/term/opaque-value.t
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
-import { adoptValue, copyValue, lostWriteError, OwnedValue, rejectUnstorable } from '../records/owned-value.ts'
+import { adoptValue, copyValue, lostWriteError, OwnedValue } from '../records/owned-value.ts'
 import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/snapshot.ts'
+import { rejectUnstorable } from '../records/unstorable.ts'
 import type { HostedActor } from '../runtime/hosted-class.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
@@ -20,6 +21,7 @@ const NO_STATE = snapshotState(undefined)
 
 interface StateOwner extends LiveActor {
   readonly context: HostedContext
+  readonly hasBackgroundWork: boolean
   stop(): void
 }
 
@@ -62,7 +64,7 @@ export class ActorState {
     const initial = actor.state
     this.#hasDefaults = stored === undefined
     // Adding defaults to a stored state would run a getter, and keep its result.
-    rejectUnstorable(ObjectGraph.of(initial, this.#types), 'this.state')
+    rejectUnstorable(ObjectGraph.of(initial, this.#types), 'this.state', this.#types)
     if (stored === undefined) activation.context.connections?.linkData(undefined)
     const loaded = stored === undefined ? copyValue(initial, this.#types) : this.#load(stored, initial)
     if (isPlainObject(initial)) this.#defaultFields = [...new Set([...this.#defaultFields, ...Object.keys(initial)])]
@@ -96,12 +98,22 @@ export class ActorState {
     return this.#next?.graph ?? this.#state.scan()
   }
 
+  /** Whether the state has a change that no successful turn has kept yet. */
+  get hasChanged(): boolean {
+    try {
+      const graph = this.#state.scan()
+      return this.#state.mayDiffer(graph) && this.#takeSnapshot(graph) !== this.#snapshot
+    } catch {
+      return true
+    }
+  }
+
   get #types(): TypeRegistry | undefined {
     return this.#activation.host.environment.types
   }
 
   #takeSnapshot(graph: ObjectGraph, previous = this.#snapshot): EncodedTerm {
-    rejectUnstorable(graph, 'this.state')
+    rejectUnstorable(graph, 'this.state', this.#types)
     const { root, links } = graph
     const removed = isPlainObject(root) ? this.#defaultFields.filter((name) => !Object.hasOwn(root, name)) : []
     try {
@@ -150,7 +162,9 @@ export class ActorState {
   /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
   #noteAccess(): void {
     this.wasUsed = true
-    const { lifetime } = this.#activation.context
+    const { context, runner } = this.#activation
+    if (runner.running !== undefined && runner.current === undefined) context.gate.noteRead()
+    const { lifetime } = context
     const stream = lifetime && originTurn()?.stream
     if (stream !== undefined) lifetime?.stateUsedBy(stream)
     this.watchLateCode(this.#state)
@@ -193,7 +207,7 @@ export class ActorState {
   #checkStreams(): void {
     const { address, context, host } = this.#activation
     const streams = context.lifetime?.streamsWithState
-    if (streams === undefined || streams.size === 0 || this.#isUnchanged()) return
+    if (streams === undefined || streams.size === 0 || !this.hasChanged) return
 
     const problem = `the state of ${address} changed outside a turn while a stream was using it, so the change was undone`
     const error = new TsunagiError(
@@ -215,12 +229,13 @@ export class ActorState {
     this.wasUsed = false
     this.#beforeLateCode = undefined
     this.#hasLateChange = false
-    const { address, host, type } = this.#activation
+    const { address, hasBackgroundWork, host, type } = this.#activation
+    if (!hasBackgroundWork) this.#state.unpinOldCopies()
     const path = this.#state.findLostWrite()
     if (path !== undefined) host.problems.warnOnce(address, lostWriteError('this.state', path).message, 'lost write')
     this.#checkStreams()
     const mustCheck = this.hasFailedAsyncTurn || isThorough || type.takeSample(now, this.#snapshot.bytes.length)
-    if (!mustCheck || this.#isUnchanged()) return
+    if (!mustCheck || !this.hasChanged) return
 
     if (this.hasFailedAsyncTurn) this.rollBack()
     else this.#hadPendingChange = true
@@ -261,9 +276,14 @@ export class ActorState {
     return this.#fail(turnName, new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes). ${advice}`))
   }
 
-  /** Adopts what {@link ActorState.encode} has found, if the turn has called it. */
-  keep(): void {
+  /**
+   * Adopts what {@link ActorState.encode} has found, if the turn has called it.
+   *
+   * @param startsWork the turn has started background work, which may refer to the objects that it has assigned
+   */
+  keep(startsWork: boolean): void {
     if (this.#next === undefined) return
+    if (startsWork) this.#state.pinOldCopies()
     this.#state.save(this.#next.graph)
     this.#snapshot = this.#next.snapshot
     this.#next = undefined
@@ -279,17 +299,9 @@ export class ActorState {
   rollBack(): void {
     this.#next = undefined
     const hadChanged = this.#state.rollBack(() => this.#decode(this.#snapshot))
+    this.#activation.context.usedGate?.release(hadChanged)
     // No method may see a value that its type could not restore. The next start reports the error.
     if (hadChanged && findTypeFailure(this.#state.value) !== undefined) this.#activation.stop()
-  }
-
-  #isUnchanged(): boolean {
-    try {
-      const graph = this.#state.scan()
-      return !this.#state.mayDiffer(graph) || this.#takeSnapshot(graph) === this.#snapshot
-    } catch {
-      return false
-    }
   }
 
   /** The method has returned normally and may have told others of its change, so the operator must know too. */

@@ -17,6 +17,7 @@ export function keepOrRollBack(activation: ChangingActor, turn: Turn): boolean {
   const isChange = !turn.isError && keepChanges(activation, turn)
   if (turn.isError) rollBack(activation, turn)
 
+  activation.context.usedGate?.release(false)
   activation.context.connections?.turnEnded(turn, activation.instance)
   turn.isUntracked = false
   if (turn.effects !== undefined) for (const effect of turn.effects) effect.ended?.()
@@ -46,7 +47,7 @@ function keepChanges(activation: ChangingActor, turn: Turn): boolean {
     return false
   }
 
-  activation.state?.keep()
+  activation.state?.keep(turn.effects?.some((effect) => effect instanceof BackgroundWork) === true)
   let hasWrites = false
   if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
 

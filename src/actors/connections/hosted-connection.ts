@@ -8,8 +8,9 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { Connection, ConnectionMessage } from '../api/connection.ts'
 import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
 import { applyLinks, type Link, type ObjectGraph } from '../records/object-graph.ts'
-import { lostWriteError, OwnedValue, rejectUnstorable } from '../records/owned-value.ts'
+import { lostWriteError, OwnedValue } from '../records/owned-value.ts'
 import { snapshotState } from '../records/snapshot.ts'
+import { rejectUnstorable } from '../records/unstorable.ts'
 import type { Outlet } from './outlet.ts'
 
 /** What a close frame has room for. */
@@ -127,7 +128,7 @@ export class HostedConnection implements Connection {
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
     const graph = this.#data.scan()
-    rejectUnstorable(graph, 'connection.data')
+    rejectUnstorable(graph, 'connection.data', this.#owner.types)
     const { root, links } = graph
     const rest = links === undefined ? [] : [links]
     const stored: StoredConnection = [channel, this.socket, gateway, this.closing, root, ...rest]

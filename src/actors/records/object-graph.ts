@@ -54,6 +54,11 @@ export class ObjectGraph {
     this.unstorable = unstorable
   }
 
+  /** The parts that only a codec can see into. */
+  get instances(): Part[] {
+    return this.parts.filter(({ kind }) => kind === 'instance')
+  }
+
   /**
    * @param skipped objects that are left out, with everything that only they lead to
    * @param earlier the parts of an earlier graph, because comparing an object costs less than reading its contents again

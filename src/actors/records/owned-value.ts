@@ -1,20 +1,13 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
-import { EncodeError } from '../../erlang/term/errors.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { contentsOf, extraProperties, isMutable, kindOf, lengthBeforeHole, setContents } from './object-contents.ts'
 import { describePath, hasChanged, ObjectGraph, type Part } from './object-graph.ts'
+import { isUnregisteredCollection, rejectSharedWithInstance } from './unstorable.ts'
 
 /** Bounds the objects that stay watched from a rollback, or from earlier assignments. Outer and later ones take precedence. */
 const MAX_EARLIER_PARTS = 1000
 const NO_PARTS: readonly Part[] = []
-const EXPLANATIONS = {
-  getter:
-    "is a getter, which would become a constant when the actor restarts. Move it to the actor's class, or store its result",
-  extra:
-    'is a named property of an array, a Map or another built-in object, and would be lost when the actor restarts. ' +
-    'Use a plain object or map.set(), or drop the property with a copy such as [...list]',
-}
 
 /**
  * An actor's state, or a connection's data. An assigned value is copied, because other actors may have been given the
@@ -34,6 +27,8 @@ export class OwnedValue {
   #initial = NO_PARTS
   /** The other old copies, since the last turn that assigned a value. */
   #replaced = NO_PARTS
+  /** Those of them that later assignments leave watched. */
+  #pinned: WeakSet<object> | undefined
   /** The objects that an assignment need not copy. Set by a turn's first assignment, and cleared when the turn ends. */
   #own: Set<object> | undefined
 
@@ -59,10 +54,13 @@ export class OwnedValue {
       return
     }
 
-    const earlier = this.#own === undefined ? NO_PARTS : this.#replaced
+    const earlier = this.#own === undefined ? this.#pinnedParts() : this.#replaced
     this.#own ??= new Set(this.#saved.parts.map(({ object }) => object))
     for (const object of this.#liveObjects()) this.#own.add(object)
     const originals = ObjectGraph.of(value, this.#types, this.#own).parts
+    // The copy would split such an object at once.
+    if (originals.some(({ kind }) => kind === 'instance'))
+      rejectSharedWithInstance(ObjectGraph.of(value, this.#types), 'the assigned value', this.#types)
     this.#value = copyValue(value, this.#types, this.#own)
 
     // An object that is assigned again has been copied with its latest changes.
@@ -75,6 +73,21 @@ export class OwnedValue {
   /** Watches the value that the actor's constructor has created. */
   watchInitial(initial: unknown): void {
     this.#initial = ObjectGraph.of(initial, this.#types).parts
+  }
+
+  /** Keeps watching the present old copies until {@link OwnedValue.unpinOldCopies}, whatever is assigned meanwhile. */
+  pinOldCopies(): void {
+    this.#pinned ??= new WeakSet()
+    for (const { object } of this.#replaced) this.#pinned.add(object)
+  }
+
+  unpinOldCopies(): void {
+    this.#pinned = undefined
+  }
+
+  #pinnedParts(): readonly Part[] {
+    const pinned = this.#pinned
+    return pinned === undefined ? NO_PARTS : this.#replaced.filter(({ object }) => pinned.has(object))
   }
 
   /** Returns the value's objects as they are now. */
@@ -161,11 +174,6 @@ export function lostWriteError(name: string, path: string): TsunagiError {
   return new TsunagiError('ERR_ACTOR_STATE', `${problem}. ${advice}`)
 }
 
-/** Refuses what the encoder would accept, but not store as it is. @throws EncodeError */
-export function rejectUnstorable({ unstorable }: ObjectGraph, name: string): void {
-  if (unstorable !== undefined) throw new EncodeError(`${name}${unstorable.path} ${EXPLANATIONS[unstorable.reason]}`)
-}
-
 /** Like {@link copyValue}, but also replaces the foreign objects that have been put into the `own` ones. */
 export function adoptValue(root: unknown, types: TypeRegistry | undefined, own: Set<object>): unknown {
   const kept = ObjectGraph.of(root, types).parts.filter(({ object, kind }) => own.has(object) && kind !== 'instance')
@@ -201,6 +209,7 @@ export function copyValue(root: unknown, types: TypeRegistry | undefined, own?: 
     const kind = kindOf(value)
     if (kind === 'object') return copyProperties(value, register(value, Object.create(Object.getPrototypeOf(value))))
     if (extraProperties(value, kind).length > 0) return value
+    if (kind === 'instance' && isUnregisteredCollection(value, types)) return value
     if (kind === 'list' && lengthBeforeHole(value as unknown[]) < (value as unknown[]).length) return value
     if (kind === 'list' || kind === 'map' || kind === 'set') {
       const empty = kind === 'list' ? (value as unknown[]).slice(0, 0) : kind === 'map' ? new Map() : new Set()

@@ -1,3 +1,4 @@
+import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until } from '../../base/wait.ts'
 import { encodeCallValue } from '../../calls/protocol/call-values.ts'
@@ -5,6 +6,7 @@ import { openSource } from '../../calls/streams/streams.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { ActorRecord } from '../records/record.ts'
+import type { OutputGate } from './output-gate.ts'
 
 /** Limits on the items that wait for one commit. */
 const MAX_BUFFERED_ITEMS = 10_000
@@ -19,8 +21,9 @@ interface Step {
   isCommitted?: boolean
 }
 
-/** Lets an actor notice that a stream's source has changed the state, which only a turn may do. */
+/** Lets an actor notice that a stream's source has changed the state, which only a turn may do, or has read a change too early. */
 export interface SourceWatcher {
+  readonly gate: OutputGate
   /** Runs the source's code. */
   run<T>(read: () => T): T
   /** Calls {@link CommittedStream.fail} if the state has changed. */
@@ -157,8 +160,21 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     this.#source = step.item === undefined ? 'ended' : 'idle'
     this.#bytes += step.item?.bytes.length ?? 0
     this.#steps.push(step)
-    const waitForCommit = (): void => this.#record.afterCommit({ committed, abandoned: () => {} })
-    if (this.#deletion === undefined) waitForCommit()
-    else this.#deletion.then(committed, waitForCommit)
+    const waiter = { committed, abandoned: () => {} }
+    if (this.#deletion !== undefined) this.#deletion.then(committed, () => this.#record.afterCommit(waiter))
+    else if (this.#watcher === undefined || step.failure !== undefined) this.#record.afterCommit(waiter)
+    else this.#watcher.gate.send(waiter, () => this.#retract(step))
+  }
+
+  /** Replaces a step, and all later ones, with an error. */
+  #retract(step: Step): void {
+    const index = this.#steps.indexOf(step)
+    if (index < 0) return
+    this.#steps.length = index
+    this.#source = 'idle'
+    const problem = "the stream read an actor's state while a method was changing it, and that method then failed"
+    this.fail(
+      new TsunagiError('ERR_ACTOR_STATE', `${problem}. Read the state in runExclusive(), or open the stream again`),
+    )
   }
 }

@@ -1,11 +1,12 @@
 /** @module-tag slow */
 import { describe, expect, it } from 'vitest'
-import { Actor } from '../../../src/index.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { Actor, silentLogger } from '../../../src/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 
 /** Hosts an actor whose `run` executes any function in a turn. `restart` can change its initial state, as a deploy does. */
-async function host(first, options = {}) {
-  const cluster = await startCluster(1)
+async function host(first, options = {}, types = {}) {
+  const cluster = await startCluster(1, { logger: silentLogger, types })
   const [node] = cluster.nodes
   const turns: ((actor) => unknown)[] = []
   let initial = first
@@ -76,4 +77,70 @@ describe.each([
     await expect(actor.run((it) => void change(it))).rejects.toThrow('this.state.players.ada')
     expect(await actor.run(({ state }) => 'ada' in state.players)).toBe(false)
   })
+})
+
+describe('a subclass of Set or Map', () => {
+  class Names extends Set {}
+
+  it.each([
+    ['is put into the state', ({ state }) => (state.names = new Names())],
+    ['is assigned with the state', (actor) => (actor.state = { names: new Names() })],
+    ['is a Map', ({ state }) => (state.names = new (class extends Map {})())],
+  ])('is refused if it %s', async (_, change) => {
+    await using actor = await host({ names: null })
+    await expect(actor.run((it) => void change(it))).rejects.toThrow('this.state.names is a subclass of Map or Set')
+    expect(await actor.restart()).toEqual({ names: null })
+  })
+
+  it('keeps its class if that is registered', async () => {
+    const codec = { is: (it) => it instanceof Names, encode: (it) => [...it], decode: (list) => new Names(list) }
+    await using actor = await host({ names: null }, {}, { Names: codec })
+    await actor.run((it) => (it.state = { names: new Names(['ada']) }))
+    expect((await actor.restart()).names).toStrictEqual(new Names(['ada']))
+  })
+})
+
+describe('an object that is both inside and outside an instance of a registered class', () => {
+  class Team {
+    constructor(players) {
+      this.players = players
+    }
+  }
+  const types = { Team: { is: (it) => it instanceof Team, encode: (it) => it.players, decode: (it) => new Team(it) } }
+  const start = () => host({ team: null, current: { score: 0 } }, {}, types)
+
+  it.each([
+    ['is edited in', ({ state }) => (state.team = new Team([state.current]))],
+    ['is assigned', (actor) => (actor.state = { ...actor.state, team: new Team([actor.state.current]) })],
+    ['is in a nested instance', ({ state }) => (state.team = new Team([new Team([state.current])]))],
+  ])('is refused if it %s', async (_, change) => {
+    await using actor = await start()
+    await expect(actor.run((it) => void change(it))).rejects.toThrow(
+      '.team has an object that is also outside that instance',
+    )
+    expect(await actor.restart()).toEqual({ team: null, current: { score: 0 } })
+  })
+
+  it.each([new Date(0), new Team([]), Object.freeze({ code: 'EUR' })])('can be a constant, such as %o', async (it) => {
+    await using actor = await start()
+    await actor.run(({ state }) => void Object.assign(state, { current: it, team: new Team([it]) }))
+    expect(await actor.restart()).toEqual({ current: it, team: new Team([it]) })
+  })
+})
+
+it('background work cannot lose a write to what its method has assigned, even after other assignments', async () => {
+  await using actor = await host({ files: [] })
+  const add = (it, file) => (it.state = { files: [...it.state.files, file] })
+  const [scanned, outcome] = [deferred(), deferred()]
+  await actor.run((it) => {
+    const file = { status: 'scanning' }
+    add(it, file)
+    const markAsClean = () => it.runExclusive(() => (file.status = 'clean'))
+    it.runInBackground(() => scanned.promise.then(markAsClean).then(outcome.resolve, outcome.resolve))
+  })
+  await actor.run((it) => add(it, { status: 'new' }))
+
+  scanned.resolve()
+
+  expect(await outcome.promise).toMatchObject({ code: 'ERR_ACTOR_STATE' })
 })
