@@ -31,12 +31,24 @@ defmodule NodeJSTest do
   end
 
   test "gives each call a process to itself, even after a timeout" do
-    render = fn user, options -> NodeJS.call({"functions.mjs", :render}, [user, 30], options) end
-    assert 1..4 |> Task.async_stream(&render.(&1, [])) |> Enum.map(&elem(&1, 1)) == Enum.map(1..4, &{:ok, &1})
+    render = &NodeJS.call({"functions.mjs", :render}, [&1, 30])
+    assert 1..4 |> Task.async_stream(render) |> Enum.map(&elem(&1, 1)) == Enum.map(1..4, &{:ok, &1})
 
     pid = NodeJS.call!({"functions.mjs", :pid})
-    assert NodeJS.call({"functions.mjs", :wait}, [60_000], timeout: 50) == {:error, "Call timed out."}
-    assert NodeJS.call!({"functions.mjs", :pid}) != pid
+    assert NodeJS.call({"functions.mjs", :render}, [:late, 300], timeout: 50) == {:error, "Call timed out."}
+    assert NodeJS.call!({"functions.mjs", :rendering}) == 0
+    assert NodeJS.call!({"functions.mjs", :pid}) == pid
+  end
+
+  test "replaces a process whose function does not end after its timeout" do
+    options = [path: "test/modules", name: NodeJSTest.Stuck, pool_size: 1, hang_timeout: 100]
+    start_supervised!({NodeJS.Supervisor, options}, id: :stuck)
+    call = &NodeJS.call({"functions.mjs", &1}, &2, name: NodeJSTest.Stuck, timeout: &3)
+
+    {:ok, pid} = call.(:pid, [], 30_000)
+    assert call.(:pass, ["never"], 50) == {:error, "Call timed out."}
+    assert {:ok, other} = call.(:pid, [], 30_000)
+    assert other != pid
   end
 
   test "modules can require others by their path below the folder" do

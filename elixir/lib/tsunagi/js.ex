@@ -114,7 +114,8 @@ defmodule Tsunagi.JS do
     * `:name` - the name of the pool. Default `Tsunagi.JS`.
     * `:pool_size` - the number of Node.js processes. Default 4.
     * `:concurrency` - the maximum number of in-flight calls per process. Additional calls are queued. A call that
-      times out frees its slot, even if its function is still running. With 1, its process is replaced. Default 100.
+      times out frees its slot, even if its function is still running. With 1, it keeps the slot until the
+      function ends, or until its process is replaced after `:hang_timeout`. Default 100.
     * `:max_waiting` - the maximum number of queued calls. Additional calls fail with reason `:overloaded`. Default
       10,000. At most `pool_size * concurrency + max_waiting` handlers run concurrently.
     * `:hang_timeout` - kills a process once its event loop has been blocked for this many milliseconds and no caller is

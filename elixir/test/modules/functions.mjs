@@ -56,9 +56,13 @@ export const blockLater = async (file) => {
 export const openAndWait = (name) => opened(name) && pass('never')
 
 let page
+let renders = 0
+export const rendering = () => renders
 /** Keeps its state in a global, so calls must not overlap. */
 export async function render(user, ms) {
   page = user
+  renders++
   await wait(ms)
+  renders--
   return page
 }
