@@ -101,6 +101,7 @@ export class TypeRegistry {
       if ('is' in type) this.#codecs.set(name, type)
       else this.#addError({ ...type, name })
     }
+    for (const type of this.#errors.values()) this.#rejectPrivateMembers(type)
   }
 
   /** As with codecs, the first name of a class is sent. Later ones are only read, so that a type can be renamed. */
@@ -108,10 +109,15 @@ export class TypeRegistry {
     const { prototype } = type.class
     this.#errors.set(type.name, type)
     if (!this.#errorsByPrototype.has(prototype)) this.#errorsByPrototype.set(prototype, type)
-    if (type.fields !== undefined || !hasPrivateMembers(type.class)) return
+  }
+
+  /** Listing the fields to send, here or for a superclass, says that the others are not needed. @throws OptionError */
+  #rejectPrivateMembers({ class: Class, name }: NamedErrorType): void {
+    const listsFields = this.errorTypes(Object.create(Class.prototype)).some(({ fields }) => fields !== undefined)
+    if (listsFields || !hasPrivateMembers(Class)) return
     const expected =
       'a codec { is, encode, decode }, or { class, fields } to do without the #private members of this class'
-    throw new OptionError(`types.${type.name}`, type.class, expected)
+    throw new OptionError(`types.${name}`, Class, expected)
   }
 
   /** Returns undefined if the value's type is not registered. @throws EncodeError */

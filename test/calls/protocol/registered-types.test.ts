@@ -182,7 +182,8 @@ describe('a registered error', () => {
       status = () => this.#status
     }
     await expect(pair({}, { Sealed })).rejects.toThrow(/types.Sealed.*#private members/)
-    await expect(pair({}, { Sealed: { class: Sealed, fields: [] } })).resolves.toBeDefined()
+    class Wrapped extends Sealed {}
+    await expect(pair({}, { Wrapped, Sealed: { class: Sealed, fields: [] } })).resolves.toBeDefined()
   })
 
   it('keeps its fields by default, and causes one warning if it loses one', async () => {
