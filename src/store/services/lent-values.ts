@@ -77,16 +77,11 @@ export class LentValues {
 
   /** Must be called after the call itself has set a key to an object. If that is the lent object, further edits still count. */
   replaced(key: string, value: Term, encoded: Uint8Array): void {
-    this.#releaseSuperseded(key, value, encoded)
-    if (!this.renew(key, value)) this.#copied.set(key, [value, encoded])
-  }
-
-  /** Like {@link LentValues.replaced}, but never watches another object. Returns whether `value` is the lent one. */
-  renew(key: string, value: Term): boolean {
     const isLent = this.#loans.get(key)?.value === value
+    this.#releaseSuperseded(key, value, encoded)
     this.forget(key)
     if (isLent) this.add(key, value)
-    return isLent
+    else this.#copied.set(key, [value, encoded])
   }
 
   /** Stops watching an object that is set again, or whose edits are all in the new value, as in `set(key, { ...cart })`. */
@@ -141,7 +136,7 @@ function conflict(key: string): TsunagiError {
 }
 
 function lateEdit(key: string): TsunagiError {
-  const problem = `the handler has edited an object after state.set(${JSON.stringify(key)}, …) had stored a copy of it`
+  const problem = `the service has edited an object after state.set(${JSON.stringify(key)}, …) had stored a copy of it`
   const fix = 'To store the edit, call set() after it. To leave it out, pass set() a copy'
   return new TsunagiError('ERR_UNSUPPORTED', `${problem}. ${fix}`)
 }

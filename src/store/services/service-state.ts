@@ -27,9 +27,9 @@ interface StateLimits {
  * before any reply that could depend on it is sent.
  *
  * A handler can edit the objects that it has read, and they are stored when it succeeds. Code outside a call, such as a
- * timer, can do so until its next `await`. After that, or with `longPolls`, it has to `set` what it edits, or the calls
- * that are running fail. `set` stores a copy of any other object, so a handler fails if it edits that object without
- * setting it again.
+ * timer, can do so until its next `await`. After that, or while a long poll is waiting, it has to `set` what it edits,
+ * or the calls that are running fail. `set` stores a copy of any other object. Editing that object without setting it
+ * again fails the call or, outside a call, the instance.
  */
 export interface ServiceState {
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
@@ -142,8 +142,7 @@ export class ServiceStateImpl implements ServiceState {
 
     const reader = this.#reader
     if (encoded === undefined) reader.lent?.forget(text)
-    else if (reader.isRunning) this.#lentTo(reader).replaced(text, value as Term, encoded)
-    else reader.lent?.renew(text, value as Term)
+    else this.#lentTo(reader)?.replaced(text, value as Term, encoded)
     this.#changed()
     return this
   }
@@ -164,18 +163,14 @@ export class ServiceStateImpl implements ServiceState {
     const reader = this.#reader
     if (reader.isRunning) this.#draft.strays.checkKey(key)
     else this.#draft.strays.add(key, value, this.#terms)
-
-    // A view of a failed call must change nothing. If handlers overlap, the code may belong to any of them.
-    const isLent = reader.isRunning || !(this.#draft.allowsOverlap || this.#call?.outcome === 'rolled-back')
-    if (isLent) this.#lentTo(reader).add(key, value)
+    this.#lentTo(reader)?.add(key, value)
     return value
   }
 
-  #lentTo(reader: Transaction): LentValues {
-    const store = (edited: string, result: Term): void => {
-      if (!reader.isRunning) this.#draft.editedOutside()
-      this.viewFor(reader).set(edited, result)
-    }
+  #lentTo(reader: Transaction): LentValues | undefined {
+    // The view of a failed call must change nothing.
+    if (!reader.isRunning && (this.#call?.outcome === 'rolled-back' || this.#draft.isOutsideAmbiguous)) return undefined
+    const store = (edited: string, result: Term): unknown => this.viewFor(reader).set(edited, result)
     return reader.lent ?? this.#draft.lendTo(reader, new LentValues(this.#terms, store))
   }
 

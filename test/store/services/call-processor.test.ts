@@ -253,12 +253,11 @@ describe('a running handler', () => {
     },
   )
 
-  it('is tracked until it has returned, and a restarting processor starts no further call', async () => {
-    const { answers, call, host, processor, result, settle } = slowScene()
+  it('is tracked until it has returned, and a draining processor starts no further call', async () => {
+    const { answers, call, processor, result, settle } = slowScene()
     const done: unknown[] = []
-    vi.spyOn(host, 'lost').mockImplementation((reason) => done.push(reason))
     call(1, 'slow')
-    processor.restart('drained')
+    processor.drain(() => done.push('drained'))
     const isRunning = processor.trackHandlers()
     call(2, '', 1)
     await settle()

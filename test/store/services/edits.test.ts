@@ -225,7 +225,6 @@ describe('a timer', () => {
 
     await whileHandlerWaits(service, edit, undefined, markAsPaid)
     expect(await service.run((state) => state.get('cart'))).toEqual({ items: ['tea', 'cake', 'cake'], isPaid: true })
-    expect(service.instances).toHaveLength(1)
   })
 
   it('can go on editing an object that it has set again', async () => {
@@ -236,9 +235,18 @@ describe('a timer', () => {
     expect(await service.items()).toEqual(['tea', 'cake'])
   })
 
-  it('fails its instance if the edit cannot be stored', async () => {
+  it('can edit an object with longPolls, while no call is waiting', async () => {
+    await using service = await serve({ longPolls: true })
+    service.shared.get('cart').items.push('cake')
+    expect(await service.items()).toEqual(['tea', 'cake'])
+  })
+
+  it.each([
+    ['adds what cannot be stored', (shared) => shared.get('cart').items.push(() => {})],
+    ['edits an object that set() has copied', (shared, log = []) => shared.set('log', log) && log.push('lost')],
+  ])('fails its instance if it %s', async (_, edit) => {
     await using service = await serve()
-    service.shared.get('cart').items.push(() => {})
+    edit(service.shared)
     await expect.poll(() => service.instances).toHaveLength(2)
     expect(await service.items()).toEqual(['tea'])
   })
@@ -247,15 +255,12 @@ describe('a timer', () => {
     ['get()', (shared) => shared.set('total', shared.get('pending')).set('pending', 0)],
     ['has()', (shared) => shared.set('total', shared.has('pending'))],
     ['keys()', (shared) => shared.set('total', [...shared.keys()].length)],
-    ['an edit, which may be for the call', (shared) => shared.get('cart').items.push('cake')],
-  ])('is undone with a failed call on which it depends through %s, and the service restarts', async (_, settle) => {
+  ])('is named by the error of a failed call on which it has built through %s', async (_, settle) => {
     await using service = await serve()
     const call = whileHandlerWaits(service, settle, (state) => state.set('pending', 100), decline)
 
-    await expect(call).rejects.toThrow('declined')
-    const rest = await service.run((state) => [[...state.keys()].sort(), state.get('cart').items])
-    expect(rest).toEqual([['cart', 'ids'], ['tea']])
-    expect(service.instances).toHaveLength(2)
+    await expect(call).rejects.toThrow(/declined.* A timer or a queue had already read this call's change to "pending"/)
+    expect(await service.run((state) => state.has('total'))).toBe(true)
   })
 
   it('keeps what it has built on a call that succeeds', async () => {
@@ -268,14 +273,13 @@ describe('a timer', () => {
   it.each([
     ['has only read its change', (shared) => shared.get('pending'), undefined],
     ['has read other keys', (shared) => shared.set('total', shared.get('ids').size), 1],
+    ['runs after one that has', (shared) => setImmediate(shared.get('pending')).then(() => shared.set('total', 2)), 2],
   ])('is not affected by a failed call if it %s', async (_, work, total) => {
     await using service = await serve()
     const call = whileHandlerWaits(service, work, (state) => state.set('pending', 100), decline)
 
-    await expect(call).rejects.toThrow('declined')
-    service.shared.set('later', 1)
-    expect(await service.run((state) => [state.get('total'), state.get('later')])).toEqual([total, 1])
-    expect(service.instances).toHaveLength(1)
+    await expect(call).rejects.toThrow(/declined[^.]*$/)
+    expect(await service.run((state) => [state.get('total'), state.has('pending')])).toEqual([total, false])
   })
 })
 

@@ -24,9 +24,9 @@ it.each<[string, (state: ServiceState) => unknown]>([
   const { draft, state } = stateOver()
   const original = new Map([[1, 1]])
   state.set('map', original)
-  original.set(2, 2)
   const copy = read(state) as Map<number, number>
   await Promise.resolve()
+  original.set(2, 2)
   copy.set(3, 3)
   const written = decode(encode(draft.take().get('map')))
   expect([state.get('map'), written]).toEqual([new Map([[1, 1]]), new Map([[1, 1]])])
