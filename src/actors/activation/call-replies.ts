@@ -42,7 +42,6 @@ export function saveReply(activation: ChangingActor, turn: CallTurn, isChange: b
   if (isAsyncIterable(turn.outcome)) {
     const lifetime = activation.context.ensureLifetime()
     turn.stream = lifetime.guardStream(turn.outcome, record, types, {
-      gate: activation.context.gate,
       run: (read) => runInTurn(turn, true, read),
       check: () => activation.state?.checkStreams(),
     })

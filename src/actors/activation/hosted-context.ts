@@ -8,7 +8,6 @@ import { BackgroundWork } from '../runtime/background.ts'
 import { ActorLifetime } from '../runtime/lifetime.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
-import { type GatedActor, OutputGate } from '../runtime/output-gate.ts'
 import { EXCLUSIVE, isFromFailedTurn, LocalTurn, STOP } from '../runtime/turn.ts'
 import { HostedStorage } from '../storage/storage.ts'
 import { HostedTasks, type TaskHost } from '../tasks/hosted-tasks.ts'
@@ -24,11 +23,10 @@ export class HostedContext implements ActorContext {
   // These are created on first use, because most actors need none of them.
   usedStorage: HostedStorage | undefined
   usedTasks: HostedTasks | undefined
-  usedGate: OutputGate | undefined
   lifetime: ActorLifetime | undefined
-  readonly #activation: LiveActor & GatedActor & { readonly host: TaskHost }
+  readonly #activation: LiveActor & { readonly host: TaskHost }
 
-  constructor(activation: LiveActor & GatedActor & { readonly host: TaskHost }) {
+  constructor(activation: LiveActor & { readonly host: TaskHost }) {
     this.#activation = activation
   }
 
@@ -56,11 +54,6 @@ export class HostedContext implements ActorContext {
   get tasks(): HostedTasks {
     this.usedTasks ??= new HostedTasks(this.#activation, this.#activation.host, this.storage)
     return this.usedTasks
-  }
-
-  get gate(): OutputGate {
-    this.usedGate ??= new OutputGate(this.#activation)
-    return this.usedGate
   }
 
   get fakeTime(): FakeTime | undefined {

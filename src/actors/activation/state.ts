@@ -11,7 +11,9 @@ import { applyLinks, type Link, ObjectGraph } from '../records/object-graph.ts'
 import { adoptValue, copyValue, lostWriteError, OwnedValue } from '../records/owned-value.ts'
 import { AnnotatedState, snapshotAnnotated, snapshotState } from '../records/snapshot.ts'
 import { rejectUnstorable } from '../records/unstorable.ts'
+import type { CommittedStream } from '../runtime/committed-stream.ts'
 import type { HostedActor } from '../runtime/hosted-class.ts'
+import type { ActorLifetime } from '../runtime/lifetime.ts'
 import type { LiveActor } from '../runtime/live-actor.ts'
 import { MISTAKES } from '../runtime/mistakes.ts'
 import { isFromFailedTurn, originTurn } from '../runtime/turn.ts'
@@ -53,6 +55,8 @@ export class ActorState {
   #beforeLateCode: Map<OwnedValue, ObjectGraph> | undefined
   /** Such code has changed them, so the running turn must fail rather than commit that change. */
   #hasLateChange = false
+  /** The state is about to be compared, to release the streams that wait for a turn without changes. */
+  #isComparisonDue = false
   readonly #activation: StateOwner
   readonly #state: OwnedValue
 
@@ -96,16 +100,6 @@ export class ActorState {
   /** The state's objects as they are now. */
   get graph(): ObjectGraph {
     return this.#next?.graph ?? this.#state.scan()
-  }
-
-  /** Whether the state has a change that no successful turn has kept yet. */
-  get hasChanged(): boolean {
-    try {
-      const graph = this.#state.scan()
-      return this.#state.mayDiffer(graph) && this.#takeSnapshot(graph) !== this.#snapshot
-    } catch {
-      return true
-    }
   }
 
   get #types(): TypeRegistry | undefined {
@@ -162,12 +156,25 @@ export class ActorState {
   /** Called whenever the actor's code uses `this.state`, to learn which code outside the running turn may change it. */
   #noteAccess(): void {
     this.wasUsed = true
-    const { context, runner } = this.#activation
-    if (runner.running !== undefined && runner.current === undefined) context.gate.noteRead()
-    const { lifetime } = context
+    const { lifetime } = this.#activation.context
     const stream = lifetime && originTurn()?.stream
-    if (stream !== undefined) lifetime?.stateUsedBy(stream)
+    if (stream !== undefined) this.#usedByStream(stream, lifetime as ActorLifetime)
     this.watchLateCode(this.#state)
+  }
+
+  /** A stream must not show a running turn's change, which may still be rolled back. */
+  #usedByStream(stream: CommittedStream, lifetime: ActorLifetime): void {
+    const { host, runner } = this.#activation
+    if (!lifetime.stateUsedBy(stream) || runner.running === undefined) return
+    lifetime.holdStream(stream)
+
+    // Comparing the state for each item would take quadratic time for a stream of that state.
+    if (this.#isComparisonDue) return
+    this.#isComparisonDue = true
+    host.environment.later(() => {
+      this.#isComparisonDue = false
+      if (lifetime.holdsStreams && !this.#hasChanged()) lifetime.releaseStreams(false)
+    })
   }
 
   /** Called whenever the actor's code uses the state or a connection's data. */
@@ -207,7 +214,7 @@ export class ActorState {
   #checkStreams(): void {
     const { address, context, host } = this.#activation
     const streams = context.lifetime?.streamsWithState
-    if (streams === undefined || streams.size === 0 || !this.hasChanged) return
+    if (streams === undefined || streams.size === 0 || !this.#hasChanged()) return
 
     const problem = `the state of ${address} changed outside a turn while a stream was using it, so the change was undone`
     const error = new TsunagiError(
@@ -235,7 +242,7 @@ export class ActorState {
     if (path !== undefined) host.problems.warnOnce(address, lostWriteError('this.state', path).message, 'lost write')
     this.#checkStreams()
     const mustCheck = this.hasFailedAsyncTurn || isThorough || type.takeSample(now, this.#snapshot.bytes.length)
-    if (!mustCheck || !this.hasChanged) return
+    if (!mustCheck || !this.#hasChanged()) return
 
     if (this.hasFailedAsyncTurn) this.rollBack()
     else this.#hadPendingChange = true
@@ -299,9 +306,19 @@ export class ActorState {
   rollBack(): void {
     this.#next = undefined
     const hadChanged = this.#state.rollBack(() => this.#decode(this.#snapshot))
-    this.#activation.context.usedGate?.release(hadChanged)
+    this.#activation.context.lifetime?.releaseStreams(hadChanged)
     // No method may see a value that its type could not restore. The next start reports the error.
     if (hadChanged && findTypeFailure(this.#state.value) !== undefined) this.#activation.stop()
+  }
+
+  /** Whether the state has a change that no successful turn has kept yet. */
+  #hasChanged(): boolean {
+    try {
+      const graph = this.#state.scan()
+      return this.#state.mayDiffer(graph) && this.#takeSnapshot(graph) !== this.#snapshot
+    } catch {
+      return true
+    }
   }
 
   /** The method has returned normally and may have told others of its change, so the operator must know too. */

@@ -17,7 +17,7 @@ export function keepOrRollBack(activation: ChangingActor, turn: Turn): boolean {
   const isChange = !turn.isError && keepChanges(activation, turn)
   if (turn.isError) rollBack(activation, turn)
 
-  activation.context.usedGate?.release(false)
+  activation.context.lifetime?.releaseStreams(false)
   activation.context.connections?.turnEnded(turn, activation.instance)
   turn.isUntracked = false
   if (turn.effects !== undefined) for (const effect of turn.effects) effect.ended?.()

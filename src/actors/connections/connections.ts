@@ -65,8 +65,6 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #exposed = new Set<HostedConnection>()
   /** The connections whose `data` was last read between turns, by code that no failed turn has started. */
   readonly #usedByTimers = new Set<HostedConnection>()
-  /** The connections that have missed a message, because it may have shown a change that was rolled back. */
-  readonly #skipped = new Set<HostedConnection>()
   /** The stored links between the state and the connections' data. */
   #dataLinks: readonly Link[] = []
   /** The state that those links were found in. */
@@ -236,10 +234,6 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       for (const connection of this.#touched) connection.save()
       this.#touched.clear()
     }
-    if (this.#skipped.size > 0) {
-      this.#reattach([...this.#skipped])
-      this.#skipped.clear()
-    }
     if (name === 'onStart' && !isError) this.#started(actor as object)
   }
 
@@ -332,7 +326,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     yield* this.usedData(connection)
   }
 
-  /** Outside a turn, output passes the `OutputGate`, like the items of a stream. */
+  /** Outside a turn, output waits for the commits so far, like the items of a stream. */
   #output(recipients: readonly HostedConnection[], action: Output[0]): void {
     const { host, isStopped, runner } = this.#activation
     const turn = runner.current
@@ -351,9 +345,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     }
     if (turn !== undefined) return
     this.#hasSentOutsideTurn = true
-    this.#activation.context.gate.send(outbox, () => {
-      for (const connection of recipients) this.#skipped.add(connection)
-    })
+    this.#activation.record.afterCommit(outbox)
   }
 
   #outboxOf(turn: Turn): PendingFrames {

@@ -6,7 +6,6 @@ import { openSource } from '../../calls/streams/streams.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { ActorRecord } from '../records/record.ts'
-import type { OutputGate } from './output-gate.ts'
 
 /** Limits on the items that wait for one commit. */
 const MAX_BUFFERED_ITEMS = 10_000
@@ -21,9 +20,8 @@ interface Step {
   isCommitted?: boolean
 }
 
-/** Lets an actor notice that a stream's source has changed the state, which only a turn may do, or has read a change too early. */
+/** Lets an actor notice that a stream's source has changed the state, which only a turn may do. */
 export interface SourceWatcher {
-  readonly gate: OutputGate
   /** Runs the source's code. */
   run<T>(read: () => T): T
   /** Calls {@link CommittedStream.fail} if the state has changed. */
@@ -49,6 +47,8 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   #hasItems = false
   /** See {@link CommittedStream.holdUntil}. */
   #deletion: Promise<unknown> | undefined
+  /** The last steps, which wait for {@link CommittedStream.release}. */
+  #held: Step[] | undefined
   /** Undefined once the stream is closed. */
   #onClose: (() => void) | undefined
 
@@ -115,6 +115,28 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     deletion.catch(() => (this.#deletion = undefined))
   }
 
+  /** Makes further steps wait for a running turn, because the source may have read its changes. */
+  hold(): void {
+    this.#held ??= []
+  }
+
+  /** @param isUndone those changes have been rolled back, so an error replaces the steps that may show them */
+  release(isUndone: boolean): void {
+    const held = this.#held
+    this.#held = undefined
+    if (held === undefined || this.#onClose === undefined) return
+    if (!isUndone) {
+      for (const step of held) this.#awaitCommit(step)
+      return
+    }
+
+    this.#steps.length -= held.length
+    if (held.length > 0) this.#source = 'idle'
+    const problem = "the stream read an actor's state while a method was changing it, and that method then failed"
+    const advice = 'Read the state in runExclusive(), or open the stream again'
+    this.fail(new TsunagiError('ERR_ACTOR_STATE', `${problem}. ${advice}`))
+  }
+
   /** Ends the stream with an error after the items so far, unless its source has already ended. */
   fail(error: unknown): void {
     this.#add({ failure: { error } })
@@ -152,29 +174,20 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
   #add(step: Step): void {
     // A source that ends because the actor has stopped must not look complete.
     if (this.#signal.aborted || this.#source === 'ended') return
+    this.#source = step.item === undefined ? 'ended' : 'idle'
+    this.#bytes += step.item?.bytes.length ?? 0
+    this.#steps.push(step)
+    if (this.#held === undefined) this.#awaitCommit(step)
+    else this.#held.push(step)
+  }
+
+  #awaitCommit(step: Step): void {
     const committed = (): void => {
       step.isCommitted = true
       this.#commits.call()
     }
-
-    this.#source = step.item === undefined ? 'ended' : 'idle'
-    this.#bytes += step.item?.bytes.length ?? 0
-    this.#steps.push(step)
-    const waiter = { committed, abandoned: () => {} }
-    if (this.#deletion !== undefined) this.#deletion.then(committed, () => this.#record.afterCommit(waiter))
-    else if (this.#watcher === undefined || step.failure !== undefined) this.#record.afterCommit(waiter)
-    else this.#watcher.gate.send(waiter, () => this.#retract(step))
-  }
-
-  /** Replaces a step, and all later ones, with an error. */
-  #retract(step: Step): void {
-    const index = this.#steps.indexOf(step)
-    if (index < 0) return
-    this.#steps.length = index
-    this.#source = 'idle'
-    const problem = "the stream read an actor's state while a method was changing it, and that method then failed"
-    this.fail(
-      new TsunagiError('ERR_ACTOR_STATE', `${problem}. Read the state in runExclusive(), or open the stream again`),
-    )
+    const waitForCommit = (): void => this.#record.afterCommit({ committed, abandoned: () => {} })
+    if (this.#deletion === undefined) waitForCommit()
+    else this.#deletion.then(committed, waitForCommit)
   }
 }

@@ -23,6 +23,8 @@ export class ActorLifetime {
   readonly backgroundWork = new Set<Work>()
   /** The open streams whose methods or sources have used `this.state`, and may still refer to its objects. */
   readonly streamsWithState = new Set<CommittedStream>()
+  /** The streams whose sources have used `this.state` during the running turn. See {@link CommittedStream.hold}. */
+  readonly #held = new Set<CommittedStream>()
   readonly #address: string
   readonly #stopping = new AbortController()
   readonly #onUnused: () => void
@@ -60,8 +62,27 @@ export class ActorLifetime {
     return yieldToEventLoop()
   }
 
-  stateUsedBy(stream: CommittedStream): void {
-    if (this.#streams.has(stream)) this.streamsWithState.add(stream)
+  /** Returns whether the stream is one of this actor's open ones. */
+  stateUsedBy(stream: CommittedStream): boolean {
+    const isOpen = this.#streams.has(stream)
+    if (isOpen) this.streamsWithState.add(stream)
+    return isOpen
+  }
+
+  holdStream(stream: CommittedStream): void {
+    stream.hold()
+    this.#held.add(stream)
+  }
+
+  get holdsStreams(): boolean {
+    return this.#held.size > 0
+  }
+
+  /** Called when the running turn's changes have been kept or, with `isUndone`, rolled back, or if it has none. */
+  releaseStreams(isUndone: boolean): void {
+    if (!this.holdsStreams) return
+    for (const stream of this.#held) stream.release(isUndone)
+    this.#held.clear()
   }
 
   #streamEnded(stream: CommittedStream): void {

@@ -5,7 +5,6 @@ import type { HostEnvironment } from './environment.ts'
 import type { HostEvent, HostPhase, Verdict } from './host-phase.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ActorLifetime, Work } from './lifetime.ts'
-import type { OutputGate } from './output-gate.ts'
 import type { ActorProblems } from './problems.ts'
 import type { Turn } from './turn.ts'
 
@@ -48,6 +47,6 @@ export interface LiveActor {
     enqueue(turn: Turn): void
     runNext(turns: readonly Turn[]): void
   }
-  readonly context: { readonly gate: OutputGate; ensureLifetime(): ActorLifetime }
+  readonly context: { ensureLifetime(): ActorLifetime }
   abort(): void
 }
