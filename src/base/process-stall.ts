@@ -6,7 +6,9 @@ const MIN_STALL_MS = 2000
 /** Some timeouts are checked only once per heartbeat. */
 const CHECK_DELAY_MS = 1000
 
-let latest = { durationMs: 0, endedAt: Number.NEGATIVE_INFINITY }
+const NO_STALL = { durationMs: 0, endedAt: Number.NEGATIVE_INFINITY }
+
+let latest = NO_STALL
 /** When the timer that watches the event loop is due. Infinite while there is none. */
 let dueAt = Number.POSITIVE_INFINITY
 
@@ -23,6 +25,11 @@ export function explainStall(timeoutMs: number): string | undefined {
   const { durationMs, endedAt } = latest
   if (durationMs < timeoutMs / 2 || systemClock.now() - endedAt > timeoutMs + CHECK_DELAY_MS) return undefined
   return `this process was paused, or its event loop was blocked, for about ${Math.round(durationMs / 1000)} s`
+}
+
+/** For tests that share a process, so that one test's stall does not explain the next one's timeout. */
+export function forgetStall(): void {
+  latest = NO_STALL
 }
 
 function noteOverdueTick(): void {

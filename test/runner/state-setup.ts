@@ -8,6 +8,9 @@ const newStateHome = (): string => join(inject('stateRoot'), randomUUID())
 const ofFile = newStateHome()
 process.env.XDG_STATE_HOME = ofFile
 
-beforeEach(({ task }) => {
+beforeEach(async ({ task }) => {
   process.env.XDG_STATE_HOME = task.concurrent ? ofFile : newStateHome()
+  // A static import would load the clock before a file can mock it.
+  const { forgetStall } = await import('../../src/base/process-stall.ts')
+  if (!task.concurrent) forgetStall()
 })
