@@ -714,7 +714,7 @@ var defaults = {
 	connectionDataBytes: 16 * KiB
 };
 var defaultLimits = Object.freeze(defaults);
-64 * MiB;
+var MAX_WRITE_BYTES = 64 * MiB;
 var LIMIT_NAMES = Object.keys(defaults);
 function resolveLimits(value, check) {
 	const given = plainObject(value, "limits", "an object of limits");
@@ -1417,18 +1417,32 @@ function removeProtoKeys(value) {
 	return value;
 }
 // src/erlang/term/encode-limits.ts
-var BUFFER_LIMITS = {
+var EncodeLimits = class {
+	bytes;
+	parts;
+	explanation;
+	constructor({ bytes, parts, explanation }) {
+		this.bytes = bytes;
+		this.parts = parts;
+		this.explanation = explanation;
+	}
+};
+var BUFFER_LIMITS = new EncodeLimits({
 	bytes: 2 ** 31 - 2 ** 20,
 	parts: Number.POSITIVE_INFINITY,
 	explanation: "the most that one buffer can hold"
-};
-defaultLimits.termCount;
+});
+new EncodeLimits({
+	bytes: MAX_WRITE_BYTES,
+	parts: defaultLimits.termCount,
+	explanation: "the most that a store can write at once. Split it into smaller values"
+});
 function messageLimits({ fragmentedBytes, termCount }) {
-	return {
+	return new EncodeLimits({
 		bytes: Math.min(BUFFER_LIMITS.bytes, Math.max(fragmentedBytes, defaultLimits.fragmentedBytes)),
 		parts: Math.max(termCount, defaultLimits.termCount),
 		explanation: "the most that a message can carry (limits.fragmentedBytes)"
-	};
+	});
 }
 messageLimits(defaultLimits);
 function tooManyBytes({ bytes, explanation }) {
