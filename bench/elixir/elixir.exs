@@ -135,7 +135,11 @@ defmodule Bench do
   end
 
   defp call(pool, function, args, timeout),
-    do: pool.call({"elixir.cjs", function}, args, timeout: timeout, binary: true)
+    do: pool.call({"elixir.cjs", function}, args, [timeout: timeout] ++ options(pool))
+
+  # `Tsunagi.JS` refuses this option, and does not need it.
+  defp options(NodeJS), do: [binary: true]
+  defp options(Tsunagi.JS), do: []
 
   defp call!(pool, function, args) do
     {:ok, result} = call(pool, function, args, 60_000)

@@ -111,10 +111,9 @@ async function timeHandover(holder, waiter) {
 /** @type {Sample} */
 async function timeVisibility(writer, reader) {
   await sleep(100 * Math.random())
-  return timed(() => {
-    void writer.put('key', VALUE)
-    return new Promise((resolve) => reader.once('change', resolve))
-  })
+  const seen = timed(() => new Promise((resolve) => reader.once('change', resolve)))
+  await writer.put('key', VALUE)
+  return seen
 }
 
 /** @param {() => Promise<unknown>} work */
