@@ -1,6 +1,6 @@
 /**
  * `npm run bench:all [-- SECTION …]`: measures every figure in `docs/reference/benchmarks.md` and
- * `bench/README.md`, and writes the reports to `results/all.md`. Takes 50 to 80 minutes. Exits with 1 if a benchmark
+ * `bench/README.md`, and writes the reports to `results/all.md`. Takes 1 to 3 hours. Exits with 1 if a benchmark
  * fails, or reports a missed target that way.
  */
 import { spawnSync } from 'node:child_process'
