@@ -27,7 +27,7 @@ export class OwnedValue {
   #initial = NO_PARTS
   /** The other old copies, since the last turn that assigned a value. */
   #replaced = NO_PARTS
-  /** Those of them that later assignments leave watched. */
+  /** The old copies that stay watched after later assignments. */
   #pinned: WeakSet<object> | undefined
   /** The objects that an assignment need not copy. Set by a turn's first assignment, and cleared when the turn ends. */
   #own: Set<object> | undefined

@@ -132,7 +132,7 @@ export class CopyFile {
   }
 }
 
-/** Makes 1.x fail to open a directory. It would drop newer records as damage, or start another history beside them. */
+/** Makes 1.x fail to open a directory. It would drop newer records as damage, or start a second history in another folder. */
 async function guardAgainstDowngrade(directory: string): Promise<void> {
   // Before it reads a folder, 1.x tries to delete this name as an unfinished file.
   await mkdir(join(directory, '0.log.new')).catch(ignoring('EEXIST'))
