@@ -73,7 +73,7 @@ function writeTarball(directory = '.') {
   if (![...Object.keys(dependencies), ...tools].every(isInstalled)) installWith(tools)
 
   rmSync('dist', { recursive: true, force: true })
-  // Type checking would need every optional package. `.ci/package` verifies that the declarations are the same without them.
+  // `.ci/package` verifies that the declarations are the same without the optional packages.
   run('node node_modules/typescript/bin/tsc -p tsconfig.build.json --emitDeclarationOnly --noCheck')
   buildWithoutTypes()
   run('npm pack --ignore-scripts --loglevel=warn', { stdio: ['ignore', 'ignore', 'inherit'] })
