@@ -303,6 +303,25 @@ it('a handler that throws leaves no change', () => {
   expect([answers, writes]).toEqual([[[1, 1]], []])
 })
 
+it('a handler that throws gets its reply only after the changes that it has read are committed', () => {
+  const { answers, call, store, turn } = scene((processor, request) => {
+    if (request === 'count') return count(processor)
+    throw new Error(`already at ${processor.draft.read('count')}`)
+  })
+  call(1, 'count')
+  turn()
+  call(2, 'refuse', 1)
+  turn()
+  expect(answers).toEqual([])
+
+  store()
+  turn()
+  expect(answers).toEqual([
+    [1, 1],
+    [2, new Error('already at 1')],
+  ])
+})
+
 it("each write expects its predecessor's version", () => {
   const { call, host, turn } = scene(count)
   const writes: unknown[] = []
