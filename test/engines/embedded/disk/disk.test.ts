@@ -99,6 +99,13 @@ describe('a disk', () => {
     expect(third.saved?.entries[1]?.operation).toEqual(entry(2, 'other').operation)
   })
 
+  it('marks the committed entries of a log that an heir saves with its metadata', async () => {
+    const { disk } = open()
+    await disk.write([save([entry(1), entry(2), entry(3)]), save([], undefined, meta(2))], entry(2).version)
+    await disk.close()
+    expect(open().saved?.commitIndex).toBe(2)
+  })
+
   it('reads the files of version 0.2.0', () => {
     for (const [name, hex] of vectors.files) writeFileSync(join(directory, name), hex, 'hex')
     const { saved, damage } = open()

@@ -48,6 +48,10 @@ describe('voters that manage themselves', { timeout: 60_000 + RUNS * 200 }, () =
     expect(checkVoters({ seed: 1_007_509, splits: true }).recovered).toBeGreaterThan(0)
   })
 
+  it("keep a sole voter's writes from a clone although the heir of its directory has crashed", () => {
+    expect(checkVoters({ seed: 410_236_796, splits: true }).inherited).toBeGreaterThan(0)
+  })
+
   it('keep an inherited vote when a hello of its last holder arrives late', () => {
     const scene = new Scene({ others: ['a', 'b', 'c'], durable: true })
     const [heir, last] = [scene.process('a'), scene.process('b')]

@@ -25,6 +25,8 @@ export interface Mutation {
 /** A save that has not reached the disk yet. */
 export interface PendingSave extends Save {
   readonly id: number
+  /** Its turn has also saved entries. A real disk writes a turn's saves together, whereas this one may write them apart. */
+  readonly isWithEntries: boolean
 }
 
 /** Options of a {@link StoreSimulation}. Times are in milliseconds of simulated time. */

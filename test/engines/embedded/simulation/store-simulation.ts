@@ -342,21 +342,22 @@ export class StoreSimulation {
   #act(process: SimulatedProcess): void {
     const actions = process.replica.actions
     process.replica.actions = []
+    const savesEntries = actions.some((action) => action.kind === 'save' && action.entries.length > 0)
     for (const [index, action] of actions.entries()) {
       if (action.kind === 'send' && process.sendsUntilPause-- <= 0) {
         process.replica.actions.unshift(...actions.slice(index))
         return this.pause(process)
       }
-      this.#do(process, action)
+      this.#do(process, action, savesEntries)
     }
   }
 
-  #do(process: SimulatedProcess, action: ReplicaAction): void {
+  #do(process: SimulatedProcess, action: ReplicaAction, savesEntries: boolean): void {
     switch (action.kind) {
       case 'send':
         return this.#send(process, action.to, action.message)
       case 'save':
-        process.saves.push({ ...action, entries: [...action.entries] })
+        process.saves.push({ ...action, entries: [...action.entries], isWithEntries: savesEntries })
         return this.#save(process)
       case 'settled':
         return this.#observer.settled(process, action.request, action.outcome, action.written)
@@ -430,7 +431,7 @@ export class StoreSimulation {
       process.saving = false
       if (!process.alive) return
       for (const save of saves) this.#write(process, save)
-      if (saves.some(({ meta }) => meta) && saves.some(({ entries }) => entries.length > 0))
+      if (saves.some(({ meta }) => meta) && saves.some(({ isWithEntries }) => isWithEntries))
         process.disk?.markCommitted(committed)
       if (process.diskFailed) return
       // A repair may have replaced the queue while this write was pending.
