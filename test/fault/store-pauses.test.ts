@@ -72,6 +72,17 @@ function catchUp(node: StoreNode): Promise<void> {
   })
 }
 
+/**
+ * A node that was frozen has lost its vote, and the store survives no other freeze until that is back. A change of voters
+ * takes two commits, and a removal may still precede the promotion.
+ */
+function regainVoters(node: StoreNode): Promise<void> {
+  return node.run(async ({ store, kept }) => {
+    for (let commits = 0; commits < 4; await kept.increment())
+      commits = store.status.voters?.length === 3 ? commits + 1 : 0
+  })
+}
+
 /** Freezes a node while it applies a write. If it is the loader, no other node has that write. */
 async function freezeInWrite(node: StoreNode): Promise<void> {
   const from = node.process.output.length
@@ -100,6 +111,7 @@ async function resumeAfter(node: StoreNode, delayMs: number): Promise<void> {
 
 /** The others replace a frozen loader. One of them is then frozen itself, while the stale loader resumes. */
 const survivorFreezes: Round = async (nodes, random) => {
+  await regainVoters(nodes[0])
   const loader = await findLoader(nodes)
   const survivor = random.pick(nodes.filter((node) => node !== loader))
   await freezeInWrite(loader)
