@@ -146,9 +146,12 @@ export class Succession {
 
   /** A change that needs the answer of a frozen node, such as the previous leader, would block all writes until it returns. */
   #hasMajority(set: readonly VoterInfo[], hasAnswered: (follower: FollowerProgress) => boolean): boolean {
-    const answered = set.filter(({ name }) => {
-      const follower = this.#followers.get(name)
-      return follower === undefined ? name === this.#replica.options.self : hasAnswered(follower)
+    const { options, voters } = this.#replica
+    const answered = set.filter((voter) => {
+      // A member that is still catching up answers under its name, but does not hold this vote.
+      const holder = voters.holderOf(voter)
+      const follower = holder === undefined ? undefined : this.#followers.get(holder)
+      return follower === undefined ? holder === options.self : hasAnswered(follower)
     })
     return 2 * answered.length > set.length
   }

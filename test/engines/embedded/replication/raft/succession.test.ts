@@ -82,6 +82,16 @@ describe('a change of voters', () => {
     expect(a.replica.voters.configuration?.sets).toHaveLength(2)
   })
 
+  it('does not count the answer of a member that is still catching up, because it would get no vote yet', () => {
+    const a = startWithSilentB({ ...THREE, members: FIVE })
+    a.receive('d', hello('d'))
+    acknowledge(a, 'd', 3)
+    a.tick(1)
+    expect(a.replica.voters.configuration?.sets).toHaveLength(1)
+    acknowledge(a, 'd')
+    expect(a.replica.voters.configuration?.sets).toHaveLength(2)
+  })
+
   it('promotes a learner only once it has stored what was committed when it arrived', () => {
     const a = startLeader({ voters: ['a', 'b'] })
     a.receive('x', hello('x'))
