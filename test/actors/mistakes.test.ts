@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { EventEmitter, on } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../src/actors/protocol/wire.ts'

@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { NODE_INTERNALS } from '../../src/base/node-argument.ts'
 import 'reflect-metadata'
 import { once } from 'node:events'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { processIdentity, processState } from '../../src/base/os-process.ts'
 import { startNodeProcess } from '../support/child.ts'

@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { DiscoveryError } from '../../src/cluster/topology-reports.ts'
 import { FakeHost, Script, Stage, settle } from './stage.ts'

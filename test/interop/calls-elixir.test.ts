@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { GenServer, noReply } from '../../src/erlang/process/gen-server.ts'
 import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeAll, expect, it } from 'vitest'
 import type { From } from '../../src/erlang/process/from.ts'
 import { noReply } from '../../src/erlang/process/gen-server.ts'

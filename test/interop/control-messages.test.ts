@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { lookup } from '../../src/erlang/epmd/client.ts'

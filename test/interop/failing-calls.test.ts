@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

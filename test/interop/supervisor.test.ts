@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeAll, expect, it } from 'vitest'
 import type { NamedAddress } from '../../src/erlang/process/address.ts'
 import type { ExitError } from '../../src/erlang/process/exit-reason.ts'

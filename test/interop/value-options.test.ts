@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { atom, type Pid, tuple } from '../../src/erlang/term/index.ts'
 import { describeOtp } from '../support/releases.ts'

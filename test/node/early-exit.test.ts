@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { expect, it } from 'vitest'
 import { startNodeProcess } from '../support/child.ts'
 

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import type { PubSub } from '../../src/pubsub/index.ts'
 import { Cluster } from '../support/cluster.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Opens directories in which 1.1.0 has merged two stores, but no service or actor host has done its part yet.
 import { join } from 'node:path'
 import { beforeEach, expect, it } from 'vitest'

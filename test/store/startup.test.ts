@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { atom, type StartOptions } from '../../src/index.ts'

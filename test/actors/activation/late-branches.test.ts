@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { Actor, defineTask } from '../../../src/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { EventEmitter, on } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { Alarms } from '../../../src/actors/host/alarms.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { createLogger } from '../../../src/base/logger.ts'
 import { AsyncQueue } from '../../../src/base/queue.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { FlowProducer, type Job, Queue, QueueEvents, Worker } from 'bullmq'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { TsunagiBackendImpl } from '../../../src/adapters/bullmq/backend.ts'

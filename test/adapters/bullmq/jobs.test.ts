@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { processGauge } from '../../../src/engines/embedded/memory-gauge.ts'
 import { QueueNodes } from './queue-nodes.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Runs the guide's `lib/shutdown.ts` with a server that reports `after()` callbacks as Next.js documents it.
 import { once } from 'node:events'
 import { createServer } from 'node:http'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { Readable } from 'node:stream'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'

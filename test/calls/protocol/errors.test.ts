@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { createLogger } from '../../../src/base/logger.ts'

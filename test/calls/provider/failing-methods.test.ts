@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { CONDITION_DELAY_MS, FAILURE_MEMORY_MS } from '../../../src/base/conditions.ts'
 import { deferred } from '../../../src/base/wait.ts'

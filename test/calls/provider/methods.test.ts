@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { EventEmitter, once } from 'node:events'
 import { inspect } from 'node:util'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { Actor, type TsunagiNode } from '../../../src/index.ts'
 import { type Log, range, startHosts } from '../../actors/hosts.ts'

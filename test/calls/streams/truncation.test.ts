@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Sources that end normally although items are missing, and sources that have a second reader.
 import { once } from 'node:events'
 import { connect, createServer } from 'node:http2'

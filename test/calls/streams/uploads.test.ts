@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { once } from 'node:events'
 import { createReadStream } from 'node:fs'
 import { Agent, createServer, type IncomingMessage, request } from 'node:http'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeAll, expect, it } from 'vitest'
 import { createClient, ElixirError, float, keyword, params, struct } from '../../../src/elixir/client/index.ts'
 import type { OtpNode } from '../../support/otp.ts'

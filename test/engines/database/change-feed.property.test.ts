@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { setImmediate as turn } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { ChangeFeed } from '../../../src/engines/database/change-feed.ts'

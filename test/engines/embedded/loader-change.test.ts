@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { Cluster } from '../../support/cluster.ts'
 import { Scene } from './replication/scene.ts'

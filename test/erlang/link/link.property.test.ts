@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { atom, equal, Reference, type Term } from '../../../src/erlang/term/index.ts'

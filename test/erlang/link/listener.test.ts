@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it } from 'vitest'
 import type { Logger } from '../../../src/base/logger.ts'
 import type { Carrier } from '../../../src/erlang/link/carrier.ts'

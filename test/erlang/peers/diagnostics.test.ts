@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { mesh } from '../../../src/pubsub/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
 import { ports } from '../../../src/base/options.ts'
 import type { ListenOptions } from '../../../src/erlang/peers/node-options.ts'

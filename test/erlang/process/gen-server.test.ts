@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { From } from '../../../src/erlang/process/from.ts'

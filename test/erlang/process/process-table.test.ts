@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { silentLogger } from '../../../src/base/logger.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { ReferenceMap } from '../../../src/erlang/process/references.ts'
 import { Reference } from '../../../src/erlang/term/identifiers.ts'

@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { deflateSync } from 'node:zlib'
 import { expect, it } from 'vitest'
 import { DecodeError, decode, type ExternalDecodeOptions, encode, type Term } from '../../../src/erlang/term/index.ts'

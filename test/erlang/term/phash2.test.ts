@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { randomBytes } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { phash2Binary } from '../../../src/erlang/term/phash2.ts'

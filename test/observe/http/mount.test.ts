@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { getRequestListener } from '@hono/node-server'
 import { Hono } from 'hono'
 import { describe, expect, it } from 'vitest'

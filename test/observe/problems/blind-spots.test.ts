@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import process from 'node:process'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { stderrLogger } from '../../../src/base/logger.ts'

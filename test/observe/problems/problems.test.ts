@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import type { DepartureReport, StoreReport, VitalsReport } from '../../../src/observe/schema/report.ts'
 import { FakeCluster } from '../fake-cluster.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, onTestFinished } from 'vitest'
 import { BusyMeter } from '../../../src/observe/report/busy-meter.ts'
 import { range } from '../../actors/hosts.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import type { EventReport } from '../../../src/observe/schema/report.ts'
 import { Timeline } from '../../../src/observe/sections/timeline.ts'

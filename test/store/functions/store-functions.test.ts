@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { FUNCTION_PREFIX } from '../../../src/store/engine/function-keys.ts'

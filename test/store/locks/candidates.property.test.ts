@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { candidateNode, revocationDelayMs } from '../../../src/store/engine/role-rules.ts'
 import { toFencingToken, Version } from '../../../src/store/engine/version.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { Version } from '../../../src/store/engine/version.ts'
 import { type QueuedCandidate, RoleQueue } from '../../../src/store/locks/role-queue.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
 import { type QueueSteps, runInSlices } from '../../../../src/adapters/bullmq/queues/steps.ts'

@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 import { execFileSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { OsProcess } from '../../../support/os-process.ts'

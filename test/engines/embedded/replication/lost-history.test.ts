@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import type { CacheLimits } from '../../../../src/engines/embedded/replication/log/eviction.ts'
 import type { TableChange } from '../../../../src/engines/embedded/replication/log/table.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, test } from 'vitest'
 import { standardMethod } from '../../../../src/erlang/kernel/global/resolve.ts'
 import { atom, type Pid, type Term } from '../../../../src/erlang/term/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { Groups, NodeMemberships, type PgEvent, PidMultiset } from '../../../../src/erlang/kernel/pg/groups.ts'

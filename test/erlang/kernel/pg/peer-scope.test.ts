@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../../../src/base/errors.ts'
 import { Groups, type PgEvent } from '../../../../src/erlang/kernel/pg/groups.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { Callbacks } from '../../../../src/base/events.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'

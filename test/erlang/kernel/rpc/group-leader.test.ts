@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it, vi } from 'vitest'
 import { stderrLogger } from '../../../../src/base/logger.ts'
 import { writeLogEvent } from '../../../../src/erlang/kernel/rpc/log-event.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { atom } from '../../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'

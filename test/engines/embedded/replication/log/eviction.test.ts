@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { Stage } from '../../stage.ts'
 import { listKeys, Scene } from '../scene.ts'

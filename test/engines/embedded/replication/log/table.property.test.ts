@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import type { LogEntry, Operation, Outcome, Write } from '../../../../../src/engines/embedded/replication/log/log.ts'
 import { ephemeralLifetime } from '../../../../../src/engines/embedded/replication/log/log.ts'

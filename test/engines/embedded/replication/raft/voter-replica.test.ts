@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import type { Saved } from '../../../../../src/engines/embedded/replication/log/actions.ts'
 import { Scene } from '../scene.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // What a replica does without being asked: eviction, expiry, trimming its log, and slowing down when it is idle.
 
 import { setImmediate } from 'node:timers/promises'
