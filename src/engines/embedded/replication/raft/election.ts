@@ -142,8 +142,10 @@ export class Election {
 
   #voteRequested(peer: string, { term, preVote, last, transferredFrom }: VoteRequest): void {
     const replica = this.#replica
-    const isLater = compareTerms(term, this.currentTerm) > 0
-    const granted = isLater && this.#mayLeaveLeader(peer, transferredFrom) && last.compare(replica.log.last) >= 0
+    // Another voter's refusal can announce a term before its candidate asks. A term has only one candidate.
+    const order = compareTerms(term, this.currentTerm)
+    const isOpen = order > 0 || (order === 0 && this.termHolder === undefined)
+    const granted = isOpen && this.#mayLeaveLeader(peer, transferredFrom) && last.compare(replica.log.last) >= 0
     const reply = (): void =>
       replica.send(peer, { kind: 'vote', term, preVote, granted, currentTerm: this.currentTerm })
     if (!granted || preVote) return reply()

@@ -58,6 +58,15 @@ describe('a voter', () => {
     expect([wouldVote(a, '3c'), wouldVote(a, '3b'), wouldVote(a, '2b')]).toEqual([false, true, false])
   })
 
+  it("votes in a term that another voter's refusal has told it about, unless the candidate's log is behind", () => {
+    const a = startVoter()
+    a.tick(3000)
+    a.receive('b', vote('2a', { preVote: true, granted: false, currentTerm: term('2c') }))
+    const isGranted = (last: string) => only('vote', a.receive('c', voteRequest('2c', { last: at(last) })))[0].granted
+    expect([isGranted('1b:2'), isGranted('1b:3')]).toEqual([false, true])
+    expect(a.replica.election.savedTerm).toEqual(term('2c'))
+  })
+
   it('supports no other candidate while it saves a vote, nor for a lease after that', () => {
     const a = startVoter()
     a.isDiskSlow = true
