@@ -19,6 +19,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { COPY_WORKLOADS } from './growth/copies.mjs'
 import { DIRECTORY_WORKLOADS } from './growth/directories.mjs'
+import { LINK_WORKLOADS } from './growth/links.mjs'
 import { entries, pick, repeat, times, VALUE, WAIT } from './growth/loops.mjs'
 import {
   askRedis,
@@ -199,6 +200,7 @@ const WORKLOADS = [
   { title: 'pg scopes', size: 10, setups: ['memory'], work: missingScopes },
   ...DIRECTORY_WORKLOADS,
   ...COPY_WORKLOADS,
+  ...LINK_WORKLOADS,
 ]
 
 try {

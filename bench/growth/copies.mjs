@@ -1,5 +1,8 @@
 // Workloads in which a reader gets its own copy of a value, or in which work waits for its turn.
-import { pick, repeat, times, WAIT } from './loops.mjs'
+import { AsyncResource } from 'node:async_hooks'
+import { EventEmitter, once } from 'node:events'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { entries, pick, repeat, times, WAIT } from './loops.mjs'
 
 /** @typedef {import('../growth.mjs').Run} Run */
 
@@ -10,6 +13,9 @@ export const COPY_WORKLOADS = [
   { title: 'unread messages', size: 10_000, work: burst },
   { title: 'keys of a service', size: 5000, work: serviceKeys },
   { title: 'callers of a service', size: 2000, work: serviceCallers },
+  { title: 'keys that a service edits in a timer', size: 2000, work: serviceTimer },
+  { title: 'streams that wait for a method', size: 500, work: heldStreams },
+  { title: 'registered instances in an actor', size: 500, work: instances },
   { title: 'rows in an actor', size: 500, work: largeActor },
   { title: 'actors of a leaving host', size: 2000, work: manyActors },
 ].map((workload) => ({ ...workload, setups: ['directory'], isNew: true }))
@@ -86,6 +92,82 @@ async function serviceCallers(run) {
     run.sample()
     return calls
   })
+}
+
+/** The timer runs while a handler waits, so its copies are watched too. @param {Run} run */
+async function serviceTimer(run) {
+  const node = pick(await run.startNodes(1), 0)
+  node.store().service('lists', (shared) => {
+    const editAll = AsyncResource.bind(() => {
+      for (const [key] of entries(run.size)) {
+        const list = /** @type {{ count: number } | undefined} */ (shared.get(key))
+        if (list === undefined) shared.set(key, { count: 1 })
+        else list.count++
+      }
+    })
+    return { handleCall: () => sleep(1).then(editAll) }
+  })
+  const tick = () => node.service('lists').call('tick', WAIT)
+  await tick()
+  await run.measure('edit', 10 * run.size, () => repeat(10, 1, tick))
+}
+
+/** Every stream reads the state while an async method is changing it. @param {Run} run */
+async function heldStreams(run) {
+  /** @type {typeof import('../../dist/index.js')} */
+  const { Actor } = run.load('./index.js')
+  const events = new EventEmitter()
+  let change = once(events, 'change')
+  class Score extends Actor {
+    /** @override */
+    state = { points: 0 }
+    async *follow() {
+      yield this.state.points
+      while (await change) yield this.state.points
+    }
+    async add() {
+      this.state.points++
+      events.emit('change')
+      change = once(events, 'change')
+      await sleep(1)
+    }
+  }
+  const node = pick(await run.startNodes(1), 0)
+  await node.hostActors({ Score })
+  /** @type {import('../../dist/index.js').RemoteActor<Score>} */
+  const score = node.actor('Score', 'game', WAIT)
+  const streams = times(run.size, () => score.follow()[Symbol.asyncIterator]())
+  const readAll = () => Promise.all(streams.map((stream) => stream.next()))
+  await repeat(run.size, 100, (i) => pick(streams, i).next())
+  await run.measure('item', 10 * run.size, () => repeat(10, 1, () => Promise.all([readAll(), score.add()])))
+  await Promise.all(streams.map((stream) => stream.return?.()))
+}
+
+/** @param {Run} run */
+async function instances(run) {
+  /** @type {typeof import('../../dist/index.js')} */
+  const { Actor } = run.load('./index.js')
+  class Line {
+    tags = ['a', 'b']
+  }
+  class Order extends Actor {
+    /** @override */
+    state = { lines: times(run.size, () => new Line()), edits: 0 }
+    edit() {
+      return ++this.state.edits
+    }
+  }
+  const codec = {
+    is: (/** @type {object} */ value) => value instanceof Line,
+    encode: (/** @type {Line} */ { tags }) => tags,
+    decode: (/** @type {string[]} */ tags) => Object.assign(new Line(), { tags }),
+  }
+  const node = await (await run.startCluster()).add({ types: { Line: codec }, stores: { directory: run.root } })
+  await node.hostActors({ Order })
+  /** @type {import('../../dist/index.js').RemoteActor<Order>} */
+  const order = node.actor('Order', 'large', WAIT)
+  await order.edit()
+  await run.measure('edit and 1,000 instances', run.size / 50, () => repeat(20, 1, () => order.edit()))
 }
 
 /** @param {Run} run */
