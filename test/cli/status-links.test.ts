@@ -3,6 +3,7 @@ import { describeLinks, summarizeLinks } from '../../src/cli/status.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { LinkView } from '../../src/observe/schema/view.ts'
 import { Cluster } from '../support/cluster.ts'
+import { hasProc } from '../support/system.ts'
 
 const link = (from: string, to: string, more = {}) => ({ from, to, protection: 'plain', ...more }) as LinkView
 
@@ -26,7 +27,7 @@ it('says nothing about a cluster on one host', () => {
   expect(describeLinks(summarizeLinks([link('a@left', 'c@left', { protection: 'local' })]))).toEqual([])
 })
 
-it.runIf(process.platform === 'linux')('takes the protection of each link from the node that holds it', async () => {
+it.runIf(hasProc)('takes the protection of each link from the node that holds it', async () => {
   await using cluster = await Cluster.create()
   const a = await cluster.start('a')
   for (const peer of [await cluster.start('b'), await cluster.start('c', { plaintext: 'never' })])

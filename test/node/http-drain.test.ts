@@ -11,6 +11,7 @@ import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { makeCertificates } from '../support/certificates.ts'
+import { describeTools } from '../support/tools.ts'
 
 const PATIENT = { deadline: Number.POSITIVE_INFINITY }
 /** More than the kernel's socket buffers hold. */
@@ -51,7 +52,10 @@ describe('a second leave()', () => {
   })
 })
 
-describe.for(['http', 'https'] as const)('leave() with an %s server', (protocol) => {
+describe('leave() with an http server', () => testDraining('http'))
+describeTools('leave() with an https server', ['openssl'], () => testDraining('https'))
+
+function testDraining(protocol: 'http' | 'https') {
   it('finishes its requests while the node works as usual, and then closes their connections', async () => {
     const { get, node, other, server, warnings } = await serve(protocol)
     const gate = deferred()
@@ -105,7 +109,7 @@ describe.for(['http', 'https'] as const)('leave() with an %s server', (protocol)
 
     expect(await other.store().get('offline', { consistent: true })).toBe(true)
   })
-})
+}
 
 describe('leave() with servers', () => {
   it('cuts off a response that outlasts half of the deadline, and says so', async () => {

@@ -238,7 +238,7 @@ it('any other use of a NATS URL as a store says how to move the data', async () 
   await using cluster = await Cluster.create()
   await expect(cluster.start('a', { stores: url })).rejects.toThrow(advice)
 
-  const backup = new URL('fixtures/1.1.0/application/backups/shop.jsonl', import.meta.url).pathname
+  const backup = join(import.meta.dirname, 'fixtures/1.1.0/application/backups/shop.jsonl')
   const { error } = await runHere(['store', 'import', url, backup])
   expect(error).toContain(advice)
   expect(error).not.toContain('hunter2')

@@ -114,7 +114,7 @@ describe('the default directory', () => {
     expect(() => open(node)).toThrow(expect.objectContaining(REFUSAL))
   })
 
-  test('fails if it exists but is read-only', async () => {
+  test('fails if it exists but is read-only', { tags: ['build'] }, async () => {
     mkdirSync(state('shop/orders'), { recursive: true })
     chmodSync(state('shop/orders'), 0o555)
     chmodSync(home, 0o755)

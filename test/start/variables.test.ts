@@ -9,6 +9,8 @@ import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { openDashboard } from '../../src/observe/dashboard.ts'
 import { Authority } from '../support/certificates.ts'
 import { Cluster } from '../support/cluster.ts'
+import { describeWithSecondLoopback } from '../support/system.ts'
+import { describeTools } from '../support/tools.ts'
 
 afterEach(() => void vi.unstubAllEnvs())
 
@@ -65,27 +67,31 @@ it.each([{ port: 0 }, { port: 0, token: undefined }])(
   },
 )
 
-it('keeps the host of TSUNAGI_LISTEN if the code sets only a port', async () => {
-  setVariables({ TSUNAGI_LISTEN: '127.0.0.2' })
-  await using cluster = await Cluster.create()
-  const node = await cluster.start('a', { name: 'a@127.0.0.1', listen: { port: 0 } })
-  expect(node.listening?.host).toBe('127.0.0.2')
+describeWithSecondLoopback(() => {
+  it('keeps the host of TSUNAGI_LISTEN if the code sets only a port', async () => {
+    setVariables({ TSUNAGI_LISTEN: '127.0.0.2' })
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('a', { name: 'a@127.0.0.1', listen: { port: 0 } })
+    expect(node.listening?.host).toBe('127.0.0.2')
+  })
 })
 
-it.each([{}, { tls: { requireName: false } }])(
-  'uses the certificates in TSUNAGI_SSL_DIST_OPTFILE with %o',
-  async (options) => {
-    using authority = new Authority()
-    const { cert, key } = authority.issue()
-    const files = `[{certfile, "${write('a.crt', cert)}"}, {keyfile, "${write('a.key', key)}"},
+describeTools('with certificates', ['openssl'], () => {
+  it.each([{}, { tls: { requireName: false } }])(
+    'uses the certificates in TSUNAGI_SSL_DIST_OPTFILE with %o',
+    async (options) => {
+      using authority = new Authority()
+      const { cert, key } = authority.issue()
+      const files = `[{certfile, "${write('a.crt', cert)}"}, {keyfile, "${write('a.key', key)}"},
     {cacertfile, "${authority.at('ca.crt')}"}, {verify, verify_peer}]`
-    setVariables({ TSUNAGI_SSL_DIST_OPTFILE: write('dist.conf', `[{server, ${files}}, {client, ${files}}].`) })
-    await using cluster = await Cluster.create()
-    const [a, b] = [await cluster.start('a', options), await cluster.start('b')]
-    await a.connect(b.name)
-    expect(a.links()).toMatchObject([{ tls: { verified: true } }])
-  },
-)
+      setVariables({ TSUNAGI_SSL_DIST_OPTFILE: write('dist.conf', `[{server, ${files}}, {client, ${files}}].`) })
+      await using cluster = await Cluster.create()
+      const [a, b] = [await cluster.start('a', options), await cluster.start('b')]
+      await a.connect(b.name)
+      expect(a.links()).toMatchObject([{ tls: { verified: true } }])
+    },
+  )
+})
 
 it('protects every standalone dashboard with TSUNAGI_DASHBOARD_TOKEN', async () => {
   setVariables({ TSUNAGI_DASHBOARD_TOKEN: 'a-token-of-the-operator' })

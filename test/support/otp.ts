@@ -2,6 +2,8 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect, createServer } from 'node:net'
 import { hostname, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { registryFile } from '../../src/erlang/epmd/saved-registry.ts'
+import { leftovers } from './leftovers.ts'
 import { OsProcess } from './os-process.ts'
 import { otpLoop } from './otp-loop.ts'
 import { bareEnvironment, commandOf, hostRelease, type Release } from './releases.ts'
@@ -290,7 +292,9 @@ let drawn = Math.floor(Math.random() * PORTS_PER_WORKER)
 export async function freePort(): Promise<number> {
   for (;;) {
     const port = firstPort + (drawn++ % PORTS_PER_WORKER)
-    if (await isFree(port)) return port
+    if (!(await isFree(port))) continue
+    leftovers.add(registryFile(port))
+    return port
   }
 }
 

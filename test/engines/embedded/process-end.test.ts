@@ -13,6 +13,7 @@ import { startNodeProcess } from '../../support/child.ts'
 import { Cluster } from '../../support/cluster.ts'
 import type { OsProcess } from '../../support/os-process.ts'
 import { freePort } from '../../support/otp.ts'
+import { hasProc } from '../../support/system.ts'
 
 const PROGRAM = fileURLToPath(new URL('./ending-node.mjs', import.meta.url))
 const WAIT = { timeout: 30_000 }
@@ -88,7 +89,7 @@ it('if one of two voters is killed without proof, the other accepts no write', a
 it.for(['exits', 'is terminated'])(
   'if the other voter is a worker thread that %s, a node continues',
   async (end, { skip }) => {
-    skip(end === 'is terminated' && process.platform !== 'linux', 'only Linux shows whether a thread has exited')
+    skip(end === 'is terminated' && !hasProc, 'only /proc shows whether a thread has exited')
     const root = createRoot()
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')

@@ -9,6 +9,7 @@ import * as wire from '../../../src/erlang/link/handshake-messages.ts'
 import { describeSameMachine } from '../../../src/erlang/link/same-machine.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { behindRelay, framed, passOn } from '../../support/relay.ts'
+import { hasProc } from '../../support/system.ts'
 
 /** What a node would say about its end of a connection to `socket`. Any process on the machine can compute it. */
 function asSeenBy(role: 'dialler' | 'acceptor', { localPort, remotePort }: Pick<Socket, 'localPort' | 'remotePort'>) {
@@ -16,7 +17,7 @@ function asSeenBy(role: 'dialler' | 'acceptor', { localPort, remotePort }: Pick<
   return describeSameMachine(ends as Carrier, role) as wire.SameMachine
 }
 
-describe.runIf(process.platform === 'linux')('nodes on one machine', () => {
+describe.runIf(hasProc)('nodes on one machine', () => {
   it('skip TLS on a direct connection', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]

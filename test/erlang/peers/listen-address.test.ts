@@ -10,6 +10,7 @@ import { type NodeOptions, resolveNodeOptions } from '../../../src/erlang/peers/
 import { ownAddress } from '../../../src/erlang/peers/own-address.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { describeWithNetwork } from '../../support/system.ts'
 import { LogBook } from '../process/network.ts'
 
 // Real interfaces and routes are covered by test/cluster/debian-hosts.test.ts.
@@ -42,15 +43,17 @@ describe('a node without a name', () => {
     expect(await ownAddress(['alias', '127.0.0.1'])).toBe('127.0.0.1')
   })
 
-  it.each<NodeOptions>([
-    { connectTo: 'app@web2.test' },
-    { syncNodes: { optional: ['app@web2.test'], timeout: 1 } },
-    { connectTo: 'app@web2.test', listen: { host: '0.0.0.0' } },
-  ])('takes a long name at which a remote peer can reach it, with %j', async (options) => {
-    // Only a route is looked up, and nothing is sent.
-    records.set('web2.test', '198.51.100.7')
-    const { name } = await chooseAddresses(resolveNodeOptions(options))
-    expect(name.host).toBe(await ownAddress(['web2.test']))
+  describeWithNetwork(() => {
+    it.each<NodeOptions>([
+      { connectTo: 'app@web2.test' },
+      { syncNodes: { optional: ['app@web2.test'], timeout: 1 } },
+      { connectTo: 'app@web2.test', listen: { host: '0.0.0.0' } },
+    ])('takes a long name at which a remote peer can reach it, with %j', async (options) => {
+      // Only a route is looked up, and nothing is sent.
+      records.set('web2.test', '198.51.100.7')
+      const { name } = await chooseAddresses(resolveNodeOptions(options))
+      expect(name.host).toBe(await ownAddress(['web2.test']))
+    })
   })
 
   it('keeps a short name if one of its remote peers has one', () => {

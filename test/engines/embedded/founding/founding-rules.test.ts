@@ -3,6 +3,7 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
+import { silentLogger } from '../../../../src/base/logger.ts'
 import { processIdentity, startTime } from '../../../../src/base/os-process.ts'
 import { foundingOf } from '../../../../src/engines/embedded/founding/founding.ts'
 import { FOUNDING, packFounding } from '../../../../src/engines/embedded/founding/messages.ts'
@@ -13,6 +14,7 @@ import { internalsOf } from '../../../../src/node/internals.ts'
 import { startCluster } from '../../../../src/testing/cluster.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 import { Folder } from '../../../config/folder.ts'
+import { hasProc, seesProcesses } from '../../../support/system.ts'
 import { joinFounder } from './founder.ts'
 
 const NORMAL_START_MS = 2000
@@ -20,7 +22,7 @@ const MEMBERS = [1, 2, 3].map((i) => `node${i}@127.0.0.1`)
 
 async function start<const Count extends number>(count: Count) {
   const clock = new FakeClock()
-  const cluster = await startCluster(count, { clock })
+  const cluster = await startCluster(count, { clock, logger: silentLogger })
   onTestFinished(() => cluster.close())
   const { nodes } = cluster
 
@@ -286,7 +288,7 @@ describe('a pledge to a run in another process', () => {
     return { identity, stop: () => child.kill() && exited }
   }
 
-  test('ends when that process exits, although another process now has the name', async () => {
+  test.runIf(seesProcesses)('ends when that process exits, although another process now has the name', async () => {
     const { identity, stop } = await startProcess()
     let linked = identity
     const founds = await pledgeTo(() => linked)
@@ -306,7 +308,7 @@ describe('a pledge to a run in another process', () => {
     expect(await (await pledgeTo(() => undefined))()).toBe(false)
   })
 
-  test.runIf(process.platform === 'linux')('ends with its worker thread', async () => {
+  test.runIf(hasProc)('ends with its worker thread', async () => {
     const aboveEveryPid = 2 ** 23
     expect(await (await pledgeTo(processIdentity, { thread: aboveEveryPid }))()).toBe(true)
   })

@@ -3,11 +3,13 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
+import { silentLogger } from '../../../../src/base/logger.ts'
 import { mesh } from '../../../../src/store/index.ts'
 import { startCluster } from '../../../../src/testing/cluster.ts'
 import { openFounder } from './founder.ts'
 
 const SLOW = { timeout: 10_000 }
+const QUIET = { logger: silentLogger }
 const founds = (founder) => expect.poll(() => founder.hasFounded, SLOW).toBe(true)
 
 async function isBlocked(founder, cause) {
@@ -28,12 +30,12 @@ const server = { ...mesh(), name: 'redis', isEmbedded: false }
 
 describe('founding', () => {
   test('a lone node founds in its first update', async () => {
-    await using cluster = await startCluster(1)
+    await using cluster = await startCluster(1, QUIET)
     expect(openFounder(cluster.nodes[0]).hasFounded).toBe(true)
   })
 
   test('only one of several nodes founds, and the others wait for it', async () => {
-    await using cluster = await startCluster(4)
+    await using cluster = await startCluster(4, QUIET)
     const founders = cluster.nodes.slice(1).map((node) => openFounder(node))
     expect(founders.map(({ problem }) => problem)).toEqual([undefined, undefined, undefined])
     await founds(founders[0])
@@ -46,13 +48,13 @@ describe('founding', () => {
   })
 
   test('a node that has joined the store backs nobody', async () => {
-    await using cluster = await startCluster(2)
+    await using cluster = await startCluster(2, QUIET)
     openFounder(cluster.nodes[0], { state: 'founded' })
     await isBlocked(openFounder(cluster.nodes[1]), /node1@127.0.0.1 already has the store/)
   })
 
   test('a node with an obstacle backs nobody, and does not found', async () => {
-    await using cluster = await startCluster(2)
+    await using cluster = await startCluster(2, QUIET)
     const first = openFounder(cluster.nodes[0], { obstacle: 'process-2 has data' })
     await isBlocked(openFounder(cluster.nodes[1]), /node1@127.0.0.1 may have the store's data: process-2 has data/)
     await expect.poll(() => first.problem, SLOW).toBe('it cannot be created: process-2 has data')
@@ -60,7 +62,7 @@ describe('founding', () => {
   })
 
   test('a frozen peer blocks founding until it resumes', async () => {
-    await using cluster = await startCluster(2)
+    await using cluster = await startCluster(2, QUIET)
     cluster.pause(cluster.nodes[0])
     const founder = openFounder(cluster.nodes[1])
     await isBlocked(founder, /node1@127.0.0.1 has not answered/)
@@ -70,7 +72,7 @@ describe('founding', () => {
   })
 
   test('a partition does not release a backer, but the end of the founder does', async () => {
-    await using cluster = await startCluster(3)
+    await using cluster = await startCluster(3, QUIET)
     const [a, , c] = cluster.nodes
     await founds(openFounder(a))
     cluster.partition([a])
@@ -81,7 +83,7 @@ describe('founding', () => {
   })
 
   test('a backer learns after a partition that the founder has closed the store', async () => {
-    await using cluster = await startCluster(2)
+    await using cluster = await startCluster(2, QUIET)
     const [a, b] = cluster.nodes
     const first = openFounder(a)
     await founds(first)
@@ -93,7 +95,7 @@ describe('founding', () => {
   })
 
   test('all members must be connected', async () => {
-    await using cluster = await startCluster(2)
+    await using cluster = await startCluster(2, QUIET)
     const founder = openFounder(cluster.nodes[0], { members: [1, 2, 3].map((i) => `node${i}@127.0.0.1`) })
     await isBlocked(founder, /not connected to node3@127.0.0.1/)
     await cluster.add()
@@ -101,13 +103,13 @@ describe('founding', () => {
   })
 
   test('a node whose stores default to a server does not back a node that lacks the setting', async () => {
-    await using cluster = await startCluster(1)
+    await using cluster = await startCluster(1, QUIET)
     await cluster.add({ stores: { engine: server } })
     await isBlocked(openFounder(cluster.nodes[0]), /node2@127.0.0.1 keeps the store on the redis engine.*TSUNAGI_STORE/)
   })
 
   test('a node does not back a store whose data it has not opened', async () => {
-    await using cluster = await startCluster(1)
+    await using cluster = await startCluster(1, QUIET)
     const directory = directoryWithData()
     await cluster.add({ stores: { directory } })
     await isBlocked(openFounder(cluster.nodes[0]), /node2@127.0.0.1 has the store's data in .*orders/)
@@ -115,7 +117,7 @@ describe('founding', () => {
   })
 
   test('a node backs a candidate that sees the same data', async () => {
-    await using cluster = await startCluster(2, { stores: { directory: directoryWithData() } })
+    await using cluster = await startCluster(2, { ...QUIET, stores: { directory: directoryWithData() } })
     await founds(openFounder(cluster.nodes[0]))
   })
 })
