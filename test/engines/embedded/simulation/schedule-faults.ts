@@ -345,6 +345,11 @@ export class ScheduleFaults {
     const isKnown = ({ client, name }: SimulatedProcess): boolean =>
       this.#running.some(({ replica }) => replica.peers.get(name)?.client === client)
     if (lost.some(isKnown)) return false
+    // It could also adopt a longer list of members, in which the victim is one of too few that have the data.
+    const isAdding = ({ replica: { leading, options, voters } }: SimulatedProcess): boolean =>
+      leading !== undefined &&
+      options.members?.some((name) => !voters.configuration?.sets.flat().some((it) => it.name === name)) === true
+    if (this.#running.some(isAdding)) return false
 
     const ids = new Set(['', ...[victim, ...lost].flatMap(({ replica }) => replica.copy.ids)])
     const survives = (set: readonly VoterInfo[], _index: number, sets: readonly unknown[]): boolean => {
