@@ -29,6 +29,13 @@ const app = express()
 app.get('/health', (_request, response) => response.sendStatus(node.isReady({ nodes: 0 }) ? 200 : 503))
 app.use('/workload', workload.handle)
 
+// docs/messaging/genservers.md. This route has no session, because a failover of that store would add to the call's timeout.
+await node.start({ handleCall: () => process.pid }, { name: 'till' })
+app.get('/tills', async (_request, response) => {
+  const { replies } = await node.multiCall('till', 'who')
+  response.json([...replies.values()])
+})
+
 // docs/adapters/sessions-and-caches.md
 app.use(session({ store: workload.sessions, secret: 'change me', resave: false, saveUninitialized: false }))
 app.get('/visit', (request, response) => {
@@ -67,13 +74,6 @@ const fetchRates = async () => {
   return { eur: 1.08 }
 }
 app.get('/rates', async (_request, response) => response.json(await cache.wrap('rates', fetchRates, 60_000)))
-
-// docs/messaging/genservers.md
-await node.start({ handleCall: () => process.pid }, { name: 'till' })
-app.get('/tills', async (_request, response) => {
-  const { replies } = await node.multiCall('till', 'who')
-  response.json([...replies.values()])
-})
 
 // docs/adapters/socket.io.md and docs/messaging/pubsub.md
 const http = createServer(app)
