@@ -299,9 +299,9 @@ describe('an interrupted import', () => {
 
 describe('a file: URL', () => {
   const contents = (directory: string) =>
-    readdirSync(directory)
-      .filter((name) => !name.includes('lock'))
-      .map((name) => [name, readFileSync(join(directory, name), 'base64')])
+    readdirSync(directory, { withFileTypes: true })
+      .filter(({ name }) => !name.includes('lock'))
+      .map((entry) => [entry.name, entry.isFile() && readFileSync(join(directory, entry.name), 'base64')])
 
   it("exports a running member's directory without changing it", async () => {
     const directory = join(home.path, 'member')
