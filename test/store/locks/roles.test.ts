@@ -122,7 +122,8 @@ describe('a lock', () => {
   it('survives a brief loss of the connection to the loader', async () => {
     await using cluster = await Cluster.create()
     const loader = `${NAMES[0]}@127.0.0.1`
-    const { nodes, stores } = await openStores(cluster, NAMES, { loader })
+    // The holder has three heartbeats to reconnect.
+    const { nodes, stores } = await openStores(cluster, NAMES, { loader, heartbeat: 1000 })
     const [, b, c] = stores
     await b.lock('k', async ({ fence, signal }) => {
       await nodes[1]?.disconnect(loader)
