@@ -21,7 +21,11 @@ const entries = Object.values(manifest.exports)
 const programs = ['cli/main', 'adapters/next/incremental-handler', 'adapters/next/use-cache-handler']
 
 /** Worker thread scripts, each bundled into one file, keyed by their names in `src/base/thread-programs.ts`. */
-const threads = { epmd: 'erlang/epmd/worker', functions: 'store/functions/worker' }
+const threads = {
+  epmd: 'erlang/epmd/worker',
+  functions: 'store/functions/worker',
+  exitNotice: 'base/exit-notice-worker',
+}
 
 /**
  * Small libraries that are part of the build rather than dependencies. The workers must run without `node_modules`, and Jest

@@ -12,6 +12,9 @@ export const threadPrograms = {
   get functions(): string {
     return read('functions')
   },
+  get exitNotice(): string {
+    return read('exitNotice')
+  },
 }
 
 function read(name: string): string {

@@ -1,10 +1,10 @@
-import { randomBytes } from 'node:crypto'
 import { OptionError } from '../../base/errors.ts'
 import { machineId, programName, userId } from '../../base/os-process.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { isGuarded } from './admission.ts'
+import { clientSuffix } from './incarnation.ts'
 import { Replica } from './replication/raft/replica.ts'
 
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
@@ -13,14 +13,14 @@ const NO_LOG = { entries: 0, bytes: 0 }
 const MIN_COMPARED_BYTES = 256 * 1024
 
 /** Creates the replica that a store's options describe. @throws OptionError */
-export function createReplica(context: EngineContext, reader: ValueReader): Replica {
+export function createReplica(context: EngineContext, reader: ValueReader, secret: Uint8Array): Replica {
   checkOptions(context)
   const { clock, host, options, wallClock } = context
   const { storeRequests, storeRequestBytes, storeLeases } = internalsOf(host).limits
   const { maxEntries, maxBytes } = options
   return new Replica({
     self: host.name,
-    client: `${host.name}#${randomBytes(8).toString('hex')}`,
+    client: host.name + clientSuffix(secret),
     members: options.members,
     profile: { machine: machineId(), user: userId(), program: programName().slice(0, 255) },
     openedAt: Math.max(0, Math.floor(wallClock())),

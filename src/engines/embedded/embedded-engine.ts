@@ -33,6 +33,7 @@ import { Departure } from './departure.ts'
 import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
 import { logLoaderChange, logYield } from './event-log.ts'
+import { createSecret } from './incarnation.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingRequests } from './pending-requests.ts'
@@ -124,7 +125,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
     const rules = options.keep === 'used' ? { isExempt, canDrop } : undefined
     const reader = new ValueDecoder(context.terms, context.clock, rules)
-    const replica = createReplica(context, reader)
+    const secret = createSecret()
+    const replica = createReplica(context, reader, secret)
     this.#replica = replica
     const standInClosed = standInsOf(host).abort(context.name)
     this.#admission = new Admission(context, reader)
@@ -176,7 +178,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       until: (isMet) => this.#waiters.until(isMet),
       trackWrites: () => this.#requests.trackWrites(),
       closeNow: () => this.#closeReplica(),
-      flushLinks: () => this.#channel.flushBeforeExit(),
+      flushLinks: () => this.#channel.flushBeforeExit(secret),
     })
 
     try {

@@ -1,6 +1,7 @@
 // How stores tell their peers that their process is ending, even if the application never calls `leave()`. Each event has
 // one listener for all stores, because Node.js warns about more than ten.
 import { systemClock } from '../../base/clock.ts'
+import { type ExitNotice, sendExitNotices } from '../../base/exit-notice.ts'
 
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const
 /** How long a signal can be delayed if the application has no handler for it. Docker kills after 10 s. */
@@ -10,8 +11,11 @@ const RESIGN_TIMEOUT_MS = 5000
 export interface ExitingStore {
   /** Closes the replica for good, and says `bye`. A process can survive its `exit` event, so the order matters. */
   closeNow(): void
-  /** Writes the store's last messages to the sockets. No asynchronous work runs after the `exit` event. */
-  flushLinks(): void
+  /**
+   * Writes the store's last messages to the sockets, because no asynchronous work runs after the `exit` event. Returns a
+   * notice for each peer that may not get them.
+   */
+  flushLinks(): ExitNotice[]
 }
 
 /** Gives up a store's vote, and resolves when another node has it, or none can take it. */
@@ -25,7 +29,7 @@ function closeStores(): void {
 }
 
 function flushLinks(): void {
-  for (const store of openStores) store.flushLinks()
+  sendExitNotices([...openStores].flatMap((store) => store.flushLinks()))
 }
 
 /** Closes a store in the process's `exit` event, until the returned function is called. */

@@ -149,6 +149,7 @@ export function flagNames(flags: bigint): string[] {
  *
  *     introduced                 it has three other peers that report it, so the receiver need not
  *     largest-message:BYTES      its message size limit
+ *     port:PORT                  the port that it listens on, for exit notices
  *     program:AGE:NAME           it was named automatically, AGE ms ago, and will not return after a crash
  *     process:SYSTEM:PID:START   lets a peer on the same system check whether the process has exited
  *     thread:ID                  the kernel's id of its worker thread, so that a peer in the process can check that too
@@ -163,3 +164,6 @@ export const FEATURES: readonly string[] = [
 
 /** Prefix of a feature that carries a value: the size of the largest message that the node accepts, in bytes. */
 export const LARGEST_MESSAGE_FEATURE = 'largest-message:'
+
+/** Prefix of a feature that carries a value: the port that the node listens on. */
+export const PORT_FEATURE = 'port:'

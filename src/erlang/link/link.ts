@@ -103,6 +103,7 @@ export class Link {
   #bytesSentAtPeerTick = 0
   #idleTicks = 0
   #isYielding = false
+  #wasIdleAtExit: boolean | undefined
 
   constructor(options: LinkOptions) {
     const { established, limits } = options
@@ -217,10 +218,16 @@ export class Link {
     this.#end(reason, undefined)
   }
 
-  /** Writes everything that is queued, synchronously and without any events, because the process is exiting. */
-  flushBeforeExit(): void {
+  /**
+   * Writes everything that is queued, synchronously and without any events, because the process is exiting. Returns false
+   * if that data may never leave, because it waits behind an earlier write.
+   */
+  flushBeforeExit(): boolean {
+    const { carrier } = this.#options.established
+    this.#wasIdleAtExit ??= carrier.queuedBytes === 0
     this.send.close()
-    this.#options.established.carrier.close()
+    carrier.close()
+    return this.#wasIdleAtExit
   }
 
   #end(reason: LinkDownReason, error: Error | undefined): void {

@@ -1,5 +1,5 @@
 import { constants, createHash, createPrivateKey, randomBytes, type X509Certificate } from 'node:crypto'
-import { createSecureContext, type SecureContext } from 'node:tls'
+import { createSecureContext, type SecureContext, type SecureContextOptions } from 'node:tls'
 import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
@@ -26,6 +26,8 @@ export interface TlsSettings extends ResolvedTls {
   /** Undefined for a node that accepts no connections. */
   readonly serverContext: SecureContext | undefined
   readonly clientContext: SecureContext
+  /** What `clientContext` was built from, because a context cannot be passed to another thread. */
+  readonly clientOptions: SecureContextOptions
   readonly certificates: readonly OwnCertificate[]
 }
 
@@ -161,6 +163,7 @@ export class TlsCredentials implements Disposable {
     const settings = {
       ...resolved,
       clientContext: buildSecureContext(resolved.client, client, 'client'),
+      clientOptions: contextOptions(resolved.client, client),
       serverContext: resolved.server && server && buildSecureContext(resolved.server, server, 'server'),
       certificates: ownCertificates(client, server),
     }
@@ -207,12 +210,9 @@ async function readPem(role: ResolvedTlsRole, kind: keyof PemData): Promise<stri
 }
 
 /** @throws TsunagiError `ERR_TLS_CREDENTIALS`, without the content of the files */
-function buildSecureContext(
-  role: ResolvedTlsRole,
-  { cert, key, ca }: PemData,
-  name: 'server' | 'client',
-): SecureContext {
-  const { passphrase, minVersion, maxVersion, ciphers, verify } = role
+function buildSecureContext(role: ResolvedTlsRole, data: PemData, name: 'server' | 'client'): SecureContext {
+  const { cert, key, ca } = data
+  const { passphrase, verify } = role
   const what = `tls, as ${name}`
   if (cert !== undefined) checkKey(cert, key, passphrase, `${what}: ${role.certFile ?? 'cert'}`, role.keyFile ?? 'key')
   const authorities = parseCertificatesOrThrow(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`)
@@ -221,20 +221,25 @@ function buildSecureContext(
   }
 
   try {
-    return createSecureContext({
-      ...(cert === undefined ? {} : { cert, key, passphrase }),
-      // Without `ca`, Node.js would trust the system's root CAs.
-      ca: ca ?? [],
-      ...(ciphers === undefined ? {} : { ciphers }),
-      minVersion,
-      maxVersion,
-      honorCipherOrder: true,
-      // Links are long-lived, so resuming a session gains nothing. It would also bring back an old certificate.
-      secureOptions: constants.SSL_OP_NO_TICKET,
-      sessionIdContext: randomBytes(16).toString('hex'),
-    })
+    return createSecureContext(contextOptions(role, data))
   } catch (cause) {
     throw credentialsError(`${what}: ${(cause as { reason?: string }).reason ?? (cause as Error).message}`, cause)
+  }
+}
+
+function contextOptions(role: ResolvedTlsRole, { cert, key, ca }: PemData): SecureContextOptions {
+  const { passphrase, minVersion, maxVersion, ciphers } = role
+  return {
+    ...(cert === undefined ? {} : { cert, key, passphrase }),
+    // Without `ca`, Node.js would trust the system's root CAs.
+    ca: ca ?? [],
+    ...(ciphers === undefined ? {} : { ciphers }),
+    minVersion,
+    maxVersion,
+    honorCipherOrder: true,
+    // Links are long-lived, so resuming a session gains nothing. It would also bring back an old certificate.
+    secureOptions: constants.SSL_OP_NO_TICKET,
+    sessionIdContext: randomBytes(16).toString('hex'),
   }
 }
 

@@ -1,15 +1,15 @@
-// A node with a store, which runs the commands on its standard input: `node ending-node.mjs NAME EPMD_PORT DIRECTORY [PEER]`
+// A node with a store, which runs the commands on its standard input: `node ending-node.mjs NAME EPMD_PORT DIRECTORY OPTIONS`
 // Each process pretends to have its own host, as in a container, so that no peer can ask the system whether it has exited.
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { createInterface } from 'node:readline'
 
-const [name, port, directory, peer] = process.argv.slice(2)
+const [name, port, directory, options] = process.argv.slice(2)
 os.hostname = () => name
 syncBuiltinESMExports()
 const { startNode } = await import('../../../dist/index.js')
 
-const node = await startNode({ name, cookie: 'c', epmd: { port: Number(port) }, connectTo: peer ?? [] })
+const node = await startNode({ name, cookie: 'c', epmd: { port: Number(port) }, ...JSON.parse(options) })
 const store = node.store({ directory, sync: false })
 await store.ready({ timeout: 60_000 })
 
@@ -25,6 +25,12 @@ const commands = {
     void setImmediate(() => {
       throw new Error('unhandled')
     }),
+  // The link has written in this turn of the event loop.
+  'send-and-exit': () => {
+    setImmediate(() => node.send({ name: 'nobody', node: node.nodes()[0] }, 1))
+    setImmediate(() => process.exit(3))
+  },
+  port: () => node.listening.port,
   handle: () => void process.on('SIGTERM', () => print('got SIGTERM')),
   loader: () => store.status.loader,
 }

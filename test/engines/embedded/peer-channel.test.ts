@@ -1,12 +1,14 @@
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { NODE_INTERNALS } from '../../../src/base/node-argument.ts'
+import { clientSuffix, createSecret } from '../../../src/engines/embedded/incarnation.ts'
 import { PeerChannel } from '../../../src/engines/embedded/peer-channel.ts'
 import type { ReplicaMessage } from '../../../src/engines/embedded/replication/log/messages.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'
 import { ANNOUNCEMENT, packIdentity, STORE_TAG } from '../../../src/store/engine/engine-identity.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 
+const SECRET = createSecret()
 const MESSAGE: ReplicaMessage = { kind: 'read-index', id: 7 }
 const B = atom('b')
 
@@ -19,10 +21,12 @@ function setUp() {
   const [sendToName, warn] = [vi.fn(), vi.fn()]
   const serve = vi.fn().mockReturnValue({ end: record('ended') })
   const followCluster = vi.fn().mockReturnValue(record('unsubscribed'))
+  const onExitNotice = vi.fn().mockReturnValue(() => {})
   const internals = {
     clock,
     serve,
     followCluster,
+    onExitNotice,
     lostWhileFrozen: record('lost while frozen'),
     linkTo: () => ({ send: { sendToName }, featureValue: () => undefined }),
     clusters: {
@@ -37,8 +41,16 @@ function setUp() {
     name: 'shop',
     options: { heartbeat: 1000 },
   }
-  const peers = new Map([['b', { client: 'b#1' }]])
-  const replica = { peers, options: {}, handshake: { greet: record('up') }, peerDown: record('down'), peerExited() {} }
+  const peers = new Map([['b', { client: `b${clientSuffix(SECRET)}` }]])
+  const peerExited = vi.fn()
+  const replica = {
+    peers,
+    options: {},
+    handshake: { greet: record('up') },
+    peerDown: record('down'),
+    peerExited,
+    voters: { all: [] },
+  }
   const channel = new PeerChannel(context as never, replica as never, {
     handle: (event) => event(clock.now()),
     checkLock() {},
@@ -49,7 +61,8 @@ function setUp() {
   channel.join()
   const receive = (message: unknown) => serve.mock.lastCall?.[2](message, B)
   const leave = () => followCluster.mock.lastCall?.[0].left(B)
-  return { channel, clock, events, leave, peers, receive, sendToName, state, warn }
+  const reveal = (secret: Uint8Array) => onExitNotice.mock.lastCall?.[0](secret)
+  return { channel, clock, events, leave, peerExited, peers, reveal, receive, sendToName, state, warn }
 }
 
 it.each([true, false])('a peer that has missed a message is down for a heartbeat (still connected: %s)', (isMember) => {
@@ -114,4 +127,18 @@ it('a peer that announces another engine is excluded, and other messages do not 
   channel.send('b', MESSAGE)
   receive(sendToName.mock.lastCall?.[2])
   expect(channel.excluded.get('b')).toContain('redis')
+})
+
+it.each(['before', 'after'])("only a peer's own secret proves its exit, %s its link has closed", (when) => {
+  for (const secret of [createSecret(), SECRET]) {
+    const { clock, leave, peerExited, peers, reveal } = setUp()
+    const client = peers.get('b')?.client
+    if (when === 'before') reveal(secret)
+    expect(peerExited).not.toHaveBeenCalled()
+    leave()
+    peers.delete('b')
+    if (when === 'after') reveal(secret)
+    clock.advance(2)
+    expect(peerExited.mock.calls.map(([exited]) => exited)).toEqual(secret === SECRET ? [client] : [])
+  }
 })

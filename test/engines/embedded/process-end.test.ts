@@ -4,16 +4,20 @@
  */
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { Worker } from 'node:worker_threads'
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { encodeExitNotice } from '../../../src/erlang/link/setup.ts'
+import { Authority } from '../../support/certificates.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import { Cluster } from '../../support/cluster.ts'
 import type { OsProcess } from '../../support/os-process.ts'
 import { freePort } from '../../support/otp.ts'
 import { hasProc } from '../../support/system.ts'
+import { describeTools } from '../../support/tools.ts'
 
 const PROGRAM = fileURLToPath(new URL('./ending-node.mjs', import.meta.url))
 const WAIT = { timeout: 30_000 }
@@ -31,10 +35,11 @@ async function ask(child: OsProcess, command: string): Promise<string> {
 }
 
 /** Starts two voters that cannot see each other's process, and returns the one with this role first. */
-async function startPair(role: 'loader' | 'follower'): Promise<[ending: OsProcess, staying: OsProcess]> {
+async function startPair(role: 'loader' | 'follower', options = {}): Promise<[ending: OsProcess, staying: OsProcess]> {
   const [root, port] = [createRoot(), await freePort()]
-  const start = async (alive: string, ...peer: string[]) => {
-    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), ...peer])
+  const start = async (alive: string, ...connectTo: string[]) => {
+    const settings = JSON.stringify({ ...options, connectTo })
+    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), settings])
     onTestFinished(() => child[Symbol.asyncDispose]())
     await child.waitForOutput(/^ready/, WAIT)
     return child
@@ -53,6 +58,23 @@ describe.each(['loader', 'follower'] as const)('if the %s of two voters', (role)
     ending.writeLine(command)
     expect(await ending.exited).toEqual({ code, signal: null })
     expect(await ask(staying, 'put after 20000')).toBe('after,before')
+  })
+
+  async function exitAfterSending(options: object): Promise<void> {
+    const [ending, staying] = await startPair(role, options)
+    ending.writeLine('send-and-exit')
+    expect(await ending.exited).toEqual({ code: 3, signal: null })
+    expect(await ask(staying, 'put after 20000')).toBe('after,before')
+  }
+
+  it('exits just after it has sent over an encrypted link, the other continues', () =>
+    exitAfterSending({ plaintext: 'never' }))
+
+  describeTools('with the `tls` option', ['openssl'], () => {
+    it('exits just after it has sent, the other continues', async () => {
+      using authority = new Authority()
+      await exitAfterSending({ tls: { ...authority.issue(), ca: authority.ca } })
+    })
   })
 
   it.each(['SIGTERM', 'SIGINT'] as const)(
@@ -79,10 +101,22 @@ it('a voter with a SIGTERM handler of its own gives up its vote, keeps working, 
   expect(await ask(staying, 'put after 20000')).toBe('after,before,during')
 })
 
-it('if one of two voters is killed without proof, the other accepts no write', async () => {
+it('a frozen voter does not keep the other from exiting, and continues when it resumes', async () => {
+  const [ending, staying] = await startPair('follower', { plaintext: 'never' })
+  staying.kill('SIGSTOP')
+  ending.writeLine('send-and-exit')
+  const exit = await ending.exited.finally(() => staying.kill('SIGCONT'))
+  expect(exit).toEqual({ code: 3, signal: null })
+  expect(await ask(staying, 'put after 20000')).toBe('after,before')
+})
+
+it('if one of two voters is killed without proof, the other accepts no write, even after a false exit notice', async () => {
   const [ending, staying] = await startPair('follower')
   ending.kill('SIGKILL')
   await ending.exited
+  const socket = connect(Number(await ask(staying, 'port')), '127.0.0.1').resume()
+  socket.write(encodeExitNotice(new Uint8Array(16), 2))
+  await once(socket, 'close')
   expect(await ask(staying, 'put after 3000')).toMatch(/^ERR_/)
 })
 

@@ -1,0 +1,13 @@
+// An incarnation's id is a hash of a secret that it reveals only after it has closed for good. The secret therefore
+// proves that end, whoever delivers it.
+import { createHash, randomBytes } from 'node:crypto'
+
+/** Creates the secret of a new incarnation. */
+export function createSecret(): Uint8Array {
+  return randomBytes(16)
+}
+
+/** The part of an incarnation's `client` that follows its node's name: `#` and 96 bits. */
+export function clientSuffix(secret: Uint8Array): string {
+  return `#${createHash('sha256').update(secret).digest('base64url').slice(0, 16)}`
+}
