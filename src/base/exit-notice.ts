@@ -1,6 +1,7 @@
-// A few bytes that an exiting process sends outside its links. Node.js accepts no second write to a TLS socket until the
-// event loop has turned, and after the `exit` event it never does. So a thread opens new connections, while the exiting
-// thread waits. A notice is not authenticated, and must prove itself.
+// A few bytes that an exiting process sends outside its links, which can lose their last message. Node.js accepts no second
+// write to a TLS socket until the event loop has turned, and after the `exit` event it never does. An exit with unread data
+// also resets the connection. So a thread opens new connections, while the exiting thread waits. A notice is not
+// authenticated, and must prove itself.
 import type { ConnectionOptions } from 'node:tls'
 import { Worker } from 'node:worker_threads'
 import { threadPrograms } from './thread-programs.ts'
@@ -35,7 +36,8 @@ export function sendExitNotices(notices: readonly ExitNotice[]): void {
   if (notices.length === 0) return
   try {
     const workerData: ExitNoticeJob = { notices, done: new Int32Array(new SharedArrayBuffer(4)) }
-    const worker = new Worker(threadPrograms.exitNotice, { eval: true, workerData, execArgv: [] })
+    // The parent's flags and `NODE_OPTIONS` would load agents, which can take longer than the timeout.
+    const worker = new Worker(threadPrograms.exitNotice, { eval: true, workerData, execArgv: [], env: {} })
     Atomics.wait(workerData.done, 0, 0, TIMEOUT_MS)
     void worker.on('error', () => {}).terminate()
   } catch {

@@ -7,7 +7,7 @@ export function createSecret(): Uint8Array {
   return randomBytes(16)
 }
 
-/** The part of an incarnation's `client` that follows its node's name: `#` and 96 bits. */
+/** The part of an incarnation's `client` that follows its node's name: `#` and 96 bits, in the digits that `fenceBaseOf` expects. */
 export function clientSuffix(secret: Uint8Array): string {
-  return `#${createHash('sha256').update(secret).digest('base64url').slice(0, 16)}`
+  return `#${createHash('sha256').update(secret).digest('hex').slice(0, 24)}`
 }

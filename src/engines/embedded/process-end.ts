@@ -13,7 +13,7 @@ export interface ExitingStore {
   closeNow(): void
   /**
    * Writes the store's last messages to the sockets, because no asynchronous work runs after the `exit` event. Returns a
-   * notice for each peer that may not get them.
+   * notice for each peer that needs one if they are lost.
    */
   flushLinks(): ExitNotice[]
 }

@@ -103,7 +103,6 @@ export class Link {
   #bytesSentAtPeerTick = 0
   #idleTicks = 0
   #isYielding = false
-  #wasIdleAtExit: boolean | undefined
 
   constructor(options: LinkOptions) {
     const { established, limits } = options
@@ -218,16 +217,10 @@ export class Link {
     this.#end(reason, undefined)
   }
 
-  /**
-   * Writes everything that is queued, synchronously and without any events, because the process is exiting. Returns false
-   * if that data may never leave, because it waits behind an earlier write.
-   */
-  flushBeforeExit(): boolean {
-    const { carrier } = this.#options.established
-    this.#wasIdleAtExit ??= carrier.queuedBytes === 0
+  /** Writes everything that is queued, synchronously and without any events, because the process is exiting. */
+  flushBeforeExit(): void {
     this.send.close()
-    carrier.close()
-    return this.#wasIdleAtExit
+    this.#options.established.carrier.close()
   }
 
   #end(reason: LinkDownReason, error: Error | undefined): void {

@@ -1,5 +1,6 @@
 // A node with a store, which runs the commands on its standard input: `node ending-node.mjs NAME EPMD_PORT DIRECTORY OPTIONS`
 // Each process pretends to have its own host, as in a container, so that no peer can ask the system whether it has exited.
+import { existsSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { createInterface } from 'node:readline'
@@ -14,6 +15,9 @@ const store = node.store({ directory, sync: false })
 await store.ready({ timeout: 60_000 })
 
 const print = (line) => process.stdout.write(`${line}\n`)
+const blockUntil = (words) => {
+  while (!existsSync(words.join(' '))) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10)
+}
 const commands = {
   put: (key, timeout) =>
     store.put(key, 1, { timeout: Number(timeout) }).then(
@@ -29,6 +33,19 @@ const commands = {
   'send-and-exit': () => {
     setImmediate(() => node.send({ name: 'nobody', node: node.nodes()[0] }, 1))
     setImmediate(() => process.exit(3))
+  },
+  // Writes twice without reading, which loses what a peer has sent before it reset the connection.
+  'send-while-blocked': async (...file) => {
+    const to = { name: 'nobody', node: node.nodes()[0] }
+    await new Promise((resolve) => setImmediate(resolve, node.send(to, 1)))
+    print('blocked')
+    blockUntil(file)
+    node.send(to, 2)
+  },
+  'block-and-exit': (...file) => {
+    print('blocked')
+    blockUntil(file)
+    process.exit(3)
   },
   port: () => node.listening.port,
   handle: () => void process.on('SIGTERM', () => print('got SIGTERM')),

@@ -3,7 +3,7 @@
  * @module-tag build
  */
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -35,11 +35,15 @@ async function ask(child: OsProcess, command: string): Promise<string> {
 }
 
 /** Starts two voters that cannot see each other's process, and returns the one with this role first. */
-async function startPair(role: 'loader' | 'follower', options = {}): Promise<[ending: OsProcess, staying: OsProcess]> {
+async function startPair(
+  role: 'loader' | 'follower',
+  options = {},
+  env = {},
+): Promise<[ending: OsProcess, staying: OsProcess]> {
   const [root, port] = [createRoot(), await freePort()]
   const start = async (alive: string, ...connectTo: string[]) => {
     const settings = JSON.stringify({ ...options, connectTo })
-    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), settings])
+    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), settings], { env })
     onTestFinished(() => child[Symbol.asyncDispose]())
     await child.waitForOutput(/^ready/, WAIT)
     return child
@@ -99,6 +103,30 @@ it('a voter with a SIGTERM handler of its own gives up its vote, keeps working, 
   ending.kill('SIGKILL')
   await ending.exited
   expect(await ask(staying, 'put after 20000')).toBe('after,before,during')
+})
+
+it('if a voter exits with unread data while the other is busy, the other continues', async () => {
+  const [ending, staying] = await startPair('follower')
+  const [mayExit, hasExited] = [join(createRoot(), 'exit'), join(createRoot(), 'exited')]
+  ending.writeLine(`block-and-exit ${mayExit}`)
+  await ending.waitForOutput(/^blocked/, WAIT)
+  staying.writeLine(`send-while-blocked ${hasExited}`)
+  await staying.waitForOutput(/^blocked/, WAIT)
+  writeFileSync(mayExit, '')
+  await ending.exited
+  writeFileSync(hasExited, '')
+  await staying.waitForOutput(/^> /, WAIT)
+  expect(await ask(staying, 'put after 20000')).toBe('after,before')
+})
+
+it('an exit does not load the agents in NODE_OPTIONS again', async () => {
+  const agent = join(createRoot(), 'agent.cjs')
+  writeFileSync(agent, "if (require('node:worker_threads').workerData?.notices) throw new Error('loaded again')")
+  const env = { NODE_OPTIONS: `--require ${JSON.stringify(agent)}` }
+  const [ending, staying] = await startPair('follower', { plaintext: 'never' }, env)
+  ending.writeLine('send-and-exit')
+  await ending.exited
+  expect(await ask(staying, 'put after 20000')).toBe('after,before')
 })
 
 it('a frozen voter does not keep the other from exiting, and continues when it resumes', async () => {

@@ -175,7 +175,7 @@ export class Election {
 
   // Terms
 
-  /** Enters a later term, stepping down if this node is the leader. @param holder its leader or candidate, if known */
+  /** Enters a term that is not earlier, stepping down if this node is the leader. @param holder its leader or candidate, if known */
   enterTerm(term: RaftTerm, holder?: string): void {
     this.currentTerm = term
     this.termHolder = holder
