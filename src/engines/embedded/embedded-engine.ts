@@ -178,7 +178,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       until: (isMet) => this.#waiters.until(isMet),
       trackWrites: () => this.#requests.trackWrites(),
       closeNow: () => this.#closeReplica(),
-      flushLinks: () => this.#channel.flushBeforeExit(secret),
+      exitNotices: () => this.#channel.exitNotices(secret),
+      flushLinks: () => this.#channel.flushBeforeExit(),
     })
 
     try {

@@ -11,11 +11,10 @@ const RESIGN_TIMEOUT_MS = 5000
 export interface ExitingStore {
   /** Closes the replica for good, and says `bye`. A process can survive its `exit` event, so the order matters. */
   closeNow(): void
-  /**
-   * Writes the store's last messages to the sockets, because no asynchronous work runs after the `exit` event. Returns a
-   * notice for each peer that needs one if they are lost.
-   */
-  flushLinks(): ExitNotice[]
+  /** Proves to peers that the replica has closed, in case `bye` is lost. */
+  exitNotices(): ExitNotice[]
+  /** Writes the store's last messages to the sockets. No asynchronous work runs after the `exit` event. */
+  flushLinks(): void
 }
 
 /** Gives up a store's vote, and resolves when another node has it, or none can take it. */
@@ -24,12 +23,14 @@ type Resign = () => Promise<void>
 const openStores = new Set<ExitingStore>()
 const voters = new Set<Resign>()
 
+/** Runs before the application's listeners, any of which can throw or exit. */
 function closeStores(): void {
   for (const store of openStores) store.closeNow()
+  sendExitNotices([...openStores].flatMap((store) => store.exitNotices()))
 }
 
 function flushLinks(): void {
-  sendExitNotices([...openStores].flatMap((store) => store.flushLinks()))
+  for (const store of openStores) store.flushLinks()
 }
 
 /** Closes a store in the process's `exit` event, until the returned function is called. */

@@ -1,6 +1,6 @@
 // A node with a store, which runs the commands on its standard input: `node ending-node.mjs NAME EPMD_PORT DIRECTORY OPTIONS`
 // Each process pretends to have its own host, as in a container, so that no peer can ask the system whether it has exited.
-import { existsSync } from 'node:fs'
+import { closeSync, existsSync, open, openSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import os from 'node:os'
 import { createInterface } from 'node:readline'
@@ -10,7 +10,15 @@ os.hostname = () => name
 syncBuiltinESMExports()
 const { startNode } = await import('../../../dist/index.js')
 
-const node = await startNode({ name, cookie: 'c', epmd: { port: Number(port) }, ...JSON.parse(options) })
+// Registered before the store's own listeners.
+let cleanUp = () => {}
+process.on('exit', () => cleanUp())
+const node = await startNode({
+  [name.includes('.') ? 'name' : 'sname']: name,
+  cookie: 'c',
+  epmd: { port: Number(port) },
+  ...JSON.parse(options),
+})
 const store = node.store({ directory, sync: false })
 await store.ready({ timeout: 60_000 })
 
@@ -46,6 +54,15 @@ const commands = {
     print('blocked')
     blockUntil(file)
     process.exit(3)
+  },
+  'exit-in-listener': () => {
+    cleanUp = () => process.exit(3)
+    process.exit()
+  },
+  // Each of the thread pool's threads waits for the other end of a named pipe, so no host name can be looked up.
+  'block-pool': (...pipe) => {
+    for (let i = 0; i < 4; i++) open(pipe.join(' '), () => {})
+    process.on('exit', () => closeSync(openSync(pipe.join(' '), 'w')))
   },
   port: () => node.listening.port,
   handle: () => void process.on('SIGTERM', () => print('got SIGTERM')),

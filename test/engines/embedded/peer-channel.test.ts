@@ -142,3 +142,12 @@ it.each(['before', 'after'])("only a peer's own secret proves its exit, %s its l
     expect(peerExited.mock.calls.map(([exited]) => exited)).toEqual(secret === SECRET ? [client] : [])
   }
 })
+
+it("a peer's secret says nothing about its next incarnation", () => {
+  const { clock, leave, peerExited, peers, reveal } = setUp()
+  reveal(SECRET)
+  peers.set('b', { client: `b${clientSuffix(createSecret())}` })
+  leave()
+  clock.advance(10_000)
+  expect(peerExited).not.toHaveBeenCalled()
+})

@@ -2,6 +2,7 @@
  * @module-tag slow
  * @module-tag build
  */
+import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
@@ -39,17 +40,18 @@ async function startPair(
   role: 'loader' | 'follower',
   options = {},
   env = {},
+  host = '127.0.0.1',
 ): Promise<[ending: OsProcess, staying: OsProcess]> {
   const [root, port] = [createRoot(), await freePort()]
   const start = async (alive: string, ...connectTo: string[]) => {
     const settings = JSON.stringify({ ...options, connectTo })
-    const child = startNodeProcess([PROGRAM, `${alive}@127.0.0.1`, String(port), join(root, alive), settings], { env })
+    const child = startNodeProcess([PROGRAM, `${alive}@${host}`, String(port), join(root, alive), settings], { env })
     onTestFinished(() => child[Symbol.asyncDispose]())
     await child.waitForOutput(/^ready/, WAIT)
     return child
   }
-  const [a, b] = [await start('a'), await start('b', 'a@127.0.0.1')]
-  expect([await ask(b, 'put before 30000'), await ask(b, 'loader')]).toEqual(['before', 'a@127.0.0.1'])
+  const [a, b] = [await start('a'), await start('b', `a@${host}`)]
+  expect([await ask(b, 'put before 30000'), await ask(b, 'loader')]).toEqual(['before', `a@${host}`])
   return role === 'loader' ? [a, b] : [b, a]
 }
 
@@ -57,6 +59,7 @@ describe.each(['loader', 'follower'] as const)('if the %s of two voters', (role)
   it.each([
     ['exit', 3],
     ['throw', 1],
+    ['exit-in-listener', 3],
   ])('ends by `%s`, the other continues', async (command, code) => {
     const [ending, staying] = await startPair(role)
     ending.writeLine(command)
@@ -127,6 +130,18 @@ it('an exit does not load the agents in NODE_OPTIONS again', async () => {
   ending.writeLine('send-and-exit')
   await ending.exited
   expect(await ask(staying, 'put after 20000')).toBe('after,before')
+})
+
+describeTools('with a blocked thread pool', ['mkfifo'], () => {
+  it('an exit reaches a voter that has a host name', async () => {
+    const pipe = join(createRoot(), 'pipe')
+    execFileSync('mkfifo', [pipe])
+    const [ending, staying] = await startPair('follower', { plaintext: 'never' }, {}, 'localhost')
+    await ask(ending, `block-pool ${pipe}`)
+    ending.writeLine('send-and-exit')
+    await ending.exited
+    expect(await ask(staying, 'put after 20000')).toBe('after,before')
+  })
 })
 
 it('a frozen voter does not keep the other from exiting, and continues when it resumes', async () => {
