@@ -24,7 +24,7 @@ const programs = ['cli/main', 'adapters/next/incremental-handler', 'adapters/nex
 const threads = {
   epmd: 'erlang/epmd/worker',
   functions: 'store/functions/worker',
-  exitNotice: 'base/exit-notice-worker',
+  exitNotice: 'base/exit-notice/worker',
 }
 
 /**

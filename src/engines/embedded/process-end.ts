@@ -1,7 +1,7 @@
 // How stores tell their peers that their process is ending, even if the application never calls `leave()`. Each event has
 // one listener for all stores, because Node.js warns about more than ten.
 import { systemClock } from '../../base/clock.ts'
-import { type ExitNotice, sendExitNotices } from '../../base/exit-notice.ts'
+import { type ExitNotice, sendExitNotices } from '../../base/exit-notice/send.ts'
 
 const SIGNALS = ['SIGTERM', 'SIGINT'] as const
 /** How long a signal can be delayed if the application has no handler for it. Docker kills after 10 s. */

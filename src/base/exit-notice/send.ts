@@ -4,7 +4,7 @@
 // authenticated, and must prove itself.
 import type { ConnectionOptions } from 'node:tls'
 import { Worker } from 'node:worker_threads'
-import { threadPrograms } from './thread-programs.ts'
+import { threadPrograms } from '../thread-programs.ts'
 
 /** The longest that a peer can delay the exit. */
 const TIMEOUT_MS = 1000
@@ -25,7 +25,7 @@ export interface ExitNotice {
   readonly frame: Uint8Array
 }
 
-/** The `workerData` of `exit-notice-worker.ts`, which sets `done[0]` when it has finished. */
+/** The `workerData` of `worker.ts`, which sets `done[0]` when it has finished. */
 export interface ExitNoticeJob {
   readonly notices: readonly ExitNotice[]
   readonly done: Int32Array

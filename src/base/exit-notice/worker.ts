@@ -1,8 +1,8 @@
-/** Entry point of the worker thread that `exit-notice.ts` starts. */
+/** Entry point of the worker thread that `send.ts` starts. */
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { workerData } from 'node:worker_threads'
-import type { ExitNotice, ExitNoticeJob } from './exit-notice.ts'
+import type { ExitNotice, ExitNoticeJob } from './send.ts'
 
 function open({ host, port, tls }: ExitNotice): Socket {
   if (tls === undefined) return connect({ host, port })
