@@ -25,7 +25,7 @@ export interface ExitNotice {
   readonly frame: Uint8Array
 }
 
-/** The `workerData` of `worker.ts`, which sets `done[0]` when it has finished. */
+/** Passed to the thread, which sets `done[0]` when it has finished. */
 export interface ExitNoticeJob {
   readonly notices: readonly ExitNotice[]
   readonly done: Int32Array

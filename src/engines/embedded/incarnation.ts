@@ -1,4 +1,4 @@
-// An incarnation's id is a hash of a secret that it reveals only after it has closed for good. The secret therefore
+// An incarnation's id is a hash of a secret that it reveals only after it has closed permanently. The secret therefore
 // proves that end, whoever delivers it.
 import { createHash, randomBytes } from 'node:crypto'
 
