@@ -3,7 +3,7 @@
  * the public interfaces. The declarations must also be complete after the build has stripped their internal members.
  *
  * @module-tag build
- * @module-tag slow
+ * @module-tag long
  */
 import { execFile } from 'node:child_process'
 import { cpSync } from 'node:fs'

@@ -1,6 +1,6 @@
 /**
  * @module-tag build
- * @module-tag slow
+ * @module-tag long
  */
 import { mkdirSync, realpathSync } from 'node:fs'
 import { join } from 'node:path'

@@ -55,7 +55,7 @@ describe('docs/README.md', () => {
   })
 })
 
-it('the package has every page of the manual', { timeout: 120_000 }, () => {
+it('the package has every page of the manual', { tags: ['long'], timeout: 120_000 }, () => {
   const report = execSync('npm pack --dry-run --json --ignore-scripts', { cwd: top, encoding: 'utf8', stdio: 'pipe' })
   const [{ files }] = JSON.parse(report) as [{ files: { path: string }[] }]
   const packed = new Set(files.map(({ path }) => path))

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 // A rolling deploy starts the new version beside the last release of 1.x.
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

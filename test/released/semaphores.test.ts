@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import type * as tsunagi from '../../src/index.ts'
 import type { LockHandle, Store } from '../../src/store/index.ts'

@@ -10,14 +10,19 @@ export type OpenStores = (options?: StoreOptions) => Promise<Omit<StoreCluster, 
 /** Opens the default store on three nodes. */
 export const openDefaultStores: OpenStores = opener(() => ({}))
 
-/** Describes tests for each engine that supports roles. `open` returns a new, ready store on three nodes. */
+/**
+ * Describes tests for each engine that supports roles. `open` returns a new, ready store on three nodes. The tests on
+ * servers are long, because each file starts its own servers.
+ */
 export function describeEveryEngine(title: string, body: (open: OpenStores) => void): void {
   const members = [1, 2, 3].map((number) => `node${number}@127.0.0.1`)
   describe(`the default store: ${title}`, () => body(openDefaultStores))
   describe(`members: ${title}`, () => body(opener(() => ({ members }))))
   for (const kind of [POSTGRES, REDIS]) {
-    describeServer(kind, title, (server) => {
-      body(opener((index) => ({ engine: kind.engine(server().url), keep: index === 2 ? 'none' : 'all' })))
+    describe('on a server', { tags: ['long'] }, () => {
+      describeServer(kind, title, (server) => {
+        body(opener((index) => ({ engine: kind.engine(server().url), keep: index === 2 ? 'none' : 'all' })))
+      })
     })
   }
 }

@@ -12,12 +12,14 @@ export interface NodeOptions {
 /**
  * Starts a child process with the same Node.js version as the test. `args` follow `node`, for example
  * `['dist/cli/main.js', 'names']`. The child inherits the test's environment, minus the variables that a user's process
- * would not have: the EPMD port, the cookie and Vitest's settings. A child with its own `HOME` keeps its stores there.
+ * would not have: the EPMD port, the cookie, Vitest's settings and extra CA certificates, which triple the startup time
+ * of Node.js 20. A child with its own `HOME` keeps its stores there.
  */
 export function startNodeProcess(args: readonly string[], options: NodeOptions = {}): OsProcess {
   const env: NodeJS.ProcessEnv = {}
   for (const [name, value] of Object.entries(process.env)) {
-    if (!/^(ERL_|TSUNAGI_|VITEST|NODE_OPTIONS$|NODE_ENV$|FORCE_COLOR$)/.test(name)) env[name] = value
+    if (!/^(ERL_|TSUNAGI_|VITEST|NODE_OPTIONS$|NODE_EXTRA_CA_CERTS$|NODE_ENV$|FORCE_COLOR$)/.test(name))
+      env[name] = value
   }
   if (options.env?.HOME !== undefined) delete env.XDG_STATE_HOME
   const cwd = options.cwd === undefined ? {} : { cwd: options.cwd }

@@ -32,7 +32,9 @@ async function start() {
 }
 
 describe('an actor with default options', () => {
-  it('keeps answering in order at twice its capacity, and does not run the calls that it rejects', async () => {
+  it('keeps answering in order at twice its capacity, and does not run the calls that it rejects', {
+    tags: ['long'],
+  }, async () => {
     const { post, ran, logged, pass, passUntil } = await start()
     const calls: Promise<unknown>[] = []
     for (const number of range(900)) {

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'

@@ -11,7 +11,7 @@ const BURST = fileURLToPath(new URL('./burst.mjs', import.meta.url))
 
 it.each(['compute', 'service', 'text', 'text with a kept expiry'])(
   'a burst of %s calls is cut off before it fills the heap',
-  { timeout: 120_000 },
+  { tags: ['long'], timeout: 120_000 },
   async (kind) => {
     const { stdout } = await promisify(execFile)(process.execPath, ['--max-old-space-size=128', BURST, kind], {
       timeout: 110_000,

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'

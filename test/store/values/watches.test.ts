@@ -11,6 +11,7 @@ import { clusterOf } from '../../calls/support.ts'
 const MAX_WATCHES = 10_000
 
 it('other processes can have 10,000 watches of a store, and the next one gets an error', {
+  tags: ['long'],
   timeout: 120_000,
 }, async () => {
   const shared = { cookie: 'c', epmd: false, mesh: false, logger: silentLogger } as const

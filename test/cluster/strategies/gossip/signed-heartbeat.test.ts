@@ -42,7 +42,7 @@ describe('a signed heartbeat', () => {
     expect(to.format.read(packet)).toBeUndefined()
   })
 
-  it('is ignored when a whole hour of heartbeats is replayed, immediately or an hour later', () => {
+  it('is ignored when a whole hour of heartbeats is replayed, immediately or an hour later', { tags: ['long'] }, () => {
     const to = new Signer()
     const senders = Array.from({ length: 20 }, (_, index) => ({
       signer: new Signer(),

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 // Checks inferred types against what the functions in `corpus/` returned when they ran on Ecto and PostgreSQL.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
