@@ -90,6 +90,10 @@ async function cutLink(shop, startUsers, position, durationMs) {
   const [near, far] = [first, second].map((address) => shop.up.find(({ host }) => host === address))
   await startUsers()
 
+  const stores = await (await fetch(`${far.url}/stores`)).json()
+  if (stores.find(({ name }) => name === 'tsunagi_store').role === 'loader') shop.isolatedRole = 'loader'
+  shop.log(`Isolating a ${shop.isolatedRole}`)
+
   for (const server of shop.servers) server.isTouched = true
   shop.apart = [now(), Infinity]
   shop.outage = { servers: [far], from: now(), to: Infinity }

@@ -84,6 +84,8 @@ export class Shop {
   deeds = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
+  /** The role that the process on the far side had in the default store: 'follower' or 'loader'. */
+  isolatedRole = 'follower'
   /** The processes that had no quorum, and when: `{ servers, from, to }`. */
   outage = { servers: [], from: Infinity, to: Infinity }
   /** How often a process's clock was set forward. */

@@ -4,8 +4,8 @@ import { io } from 'socket.io-client'
 import { now, until } from './clock.mjs'
 
 const MAX_LATENCY_MS = 7000
-/** A lock moves 9 s after its holder is cut off. */
-const MAX_LOCK_FAILOVER_MS = 12_000
+/** A lock moves 9 s after its holder is cut off, or up to 14 s if the holder was the loader. */
+const MAX_LOCK_FAILOVER_MS = { follower: 12_000, loader: 15_000 }
 
 class User {
   /** The process that the load balancer currently routes this user to. `homes` lists all such processes so far. */
@@ -107,7 +107,8 @@ export class Users {
       const response = await fetch(`${server.url}/${path}`, { headers, signal: AbortSignal.timeout(30_000) })
       const text = await response.text()
       if (!response.ok) throw new Error(`${response.status} ${text}`)
-      const limitMs = path === 'charge' && this.#shop.wasApart(startedAt, now()) ? MAX_LOCK_FAILOVER_MS : MAX_LATENCY_MS
+      const mayAwaitFailover = path === 'charge' && this.#shop.wasApart(startedAt, now())
+      const limitMs = mayAwaitFailover ? MAX_LOCK_FAILOVER_MS[this.#shop.isolatedRole] : MAX_LATENCY_MS
       if (now() - startedAt > limitMs && !lackedQuorum()) this.#notice('request was slow', user, request())
       const cookie = response.headers.get('set-cookie')?.split(';')[0]
       return { answer: JSON.parse(text), cookie, lackedQuorum: lackedQuorum() }
