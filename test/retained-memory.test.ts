@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it } from 'vitest'

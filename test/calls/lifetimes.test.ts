@@ -1,6 +1,6 @@
 /**
  * @module-tag isolated
- * @module-tag slow
+ * @module-tag long
  */
 // Crosses the kinds of argument, result, interceptor, route and ending, and checks that a call leaves nothing behind.
 

@@ -1,6 +1,6 @@
 /**
  * @module-tag build
- * @module-tag slow
+ * @module-tag long
  */
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, it } from 'vitest'
 import { localEpmd, staticNodes } from '../../src/cluster/index.ts'
 import { override } from '../../src/config/load-config.ts'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { expect, it } from 'vitest'
 import { Actor } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'

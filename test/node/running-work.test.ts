@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 // `leave()` never hands over work that is still running: see docs/guarantees/shutdown.md.
 import { once } from 'node:events'
 import { setTimeout as pause, setImmediate } from 'node:timers/promises'

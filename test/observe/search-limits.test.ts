@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, expect, it, vi } from 'vitest'
 import { internalsOf } from '../../src/node/internals.ts'
 import { handleRequest } from '../../src/observe/report/request-handler.ts'

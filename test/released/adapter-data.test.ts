@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { cpSync } from 'node:fs'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it, vi } from 'vitest'

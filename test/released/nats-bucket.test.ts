@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 // Each fixture has the settings of a bucket that a release wrote, followed by its messages.
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { once } from 'node:events'
 import { Agent, createServer, get, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { atom, type StartOptions } from '../../src/index.ts'

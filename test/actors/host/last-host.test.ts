@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../../src/actors/protocol/wire.ts'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'
 import { Actor, defineTask } from '../../../src/index.ts'
@@ -71,7 +71,6 @@ async function startWaiting(count: number, hosts = 1, taskOf = (_id: string) => 
 describe('tasks that a feature flag has removed', () => {
   it.for([1, 3])(
     'cost each of %i hosts one start per interval, and all run soon after the flag returns',
-    { tags: ['long'] },
     async (hosts) => {
       const { expectRuns, flag, ids, pass, starts } = await startWaiting(30, hosts)
       starts.length = 0

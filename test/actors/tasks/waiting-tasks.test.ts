@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'

@@ -1,6 +1,6 @@
 /**
  * @module-tag isolated
- * @module-tag slow
+ * @module-tag long
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

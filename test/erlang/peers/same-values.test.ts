@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import fc from 'fast-check'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { atom, type Term, type TsunagiNode, tuple } from '../../../src/index.ts'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../../src/index.ts'
 import { noChange } from '../../../src/store/index.ts'

@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

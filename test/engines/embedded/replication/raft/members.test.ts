@@ -1,4 +1,4 @@
-/** @module-tag slow */
+/** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../../support/seed.ts'
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
