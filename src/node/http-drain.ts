@@ -7,6 +7,7 @@ import { subscribe } from 'node:diagnostics_channel'
 import type { Server } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
+import { closeInTurns } from '../base/close-in-turns.ts'
 import { type Check, instance, listOf } from '../base/options.ts'
 import type { Shutdown } from './shutdown.ts'
 
@@ -100,17 +101,17 @@ export function drainAtLeave(server: Server, shutdown: Shutdown, clock: Clock): 
     const sockets = upgradedSocketsOf(server)
     if (sockets.length === 0) return
     // Destroying a socket could discard its close frame. The application may still write to it, which must not throw.
-    for (const socket of sockets) socket.on('error', () => {}).end()
+    await closeInTurns(sockets, (socket) => socket.on('error', () => {}).writable && socket.end())
     await sleep(UPGRADED_CLOSE_MS)
     if (sockets.some(({ destroyed, writableLength }) => !destroyed && writableLength > 0))
       shutdown.cutShort('upgraded sockets had unsent data')
-    for (const socket of sockets) socket.destroy()
+    await closeInTurns(sockets, (socket) => socket.destroy())
     await sleep(UPGRADED_CLOSE_MS)
   }
 
   shutdown.during('intake', finishRequests, { kind })
   shutdown.during(cutPhase, cutRequests)
-  // By then, actors and the listeners for `leaving` have closed their own WebSockets, with a close code.
+  // By then, the listeners for `leaving` have closed their own WebSockets with a close code, and actors' sockets are first in line.
   shutdown.during('drain', closeUpgradedSockets, { kind: 'socket' })
 }
 

@@ -12,6 +12,7 @@ import { deferred } from '../../src/base/wait.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { makeCertificates } from '../support/certificates.ts'
 import { describeTools } from '../support/tools.ts'
+import { countPerTurn } from '../support/turns.ts'
 
 const PATIENT = { deadline: Number.POSITIVE_INFINITY }
 /** More than the kernel's socket buffers hold. */
@@ -112,6 +113,18 @@ function testDraining(protocol: 'http' | 'https') {
 }
 
 describe('leave() with servers', () => {
+  it('ends many WebSockets over several turns', async () => {
+    const { node, server, url } = await serve()
+    const counts = countPerTurn()
+    new WebSocketServer({ server }).on('connection', (_, { socket }) => socket.once('prefinish', counts.record))
+    const clients = Array.from({ length: 250 }, () => new WebSocket(url))
+    await Promise.all(clients.map((client) => once(client, 'open')))
+
+    await Promise.all([node.leave({ servers: [server] }), ...clients.map((client) => once(client, 'close'))])
+
+    expect([counts.total, counts.peak]).toEqual([250, 100])
+  })
+
   it('cuts off a response that outlasts half of the deadline, and says so', async () => {
     const { get, node, server, warnings } = await serve()
     server.on('request', (_, response) => response.write('data: hello\n\n'))

@@ -1,5 +1,6 @@
-import type { Server } from 'socket.io'
+import type { Server, Socket } from 'socket.io'
 import { systemClock } from '../../base/clock.ts'
+import { closeInTurns } from '../../base/close-in-turns.ts'
 import type { TsunagiNode } from '../../index.ts'
 import { internalsOf } from '../../node/internals.ts'
 
@@ -21,6 +22,9 @@ export function recordDisconnect(server: Server): void {
  * @param isCurrent whether the server still uses this node's adapter
  */
 export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: () => boolean): () => void {
+  const { shutdown } = internalsOf(node)
+  let disconnected = Promise.resolve()
+
   const disconnect = async (): Promise<void> => {
     // A server that only emits has no engine.
     const { engine } = server as Partial<Server>
@@ -32,6 +36,9 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
       next(isCurrent() ? refusal : undefined),
     )
     if (engine.clientsCount > 0) {
+      const clients = Object.values<Socket['conn']>(Reflect.get(engine, 'clients'))
+      disconnected = closeInTurns(clients, (client) => client.close(true))
+      await disconnected
       // Unlike `server.close()`, this lets the requests in flight still broadcast.
       engine.close()
       recordDisconnect(server)
@@ -39,5 +46,12 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
     if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
   }
-  return internalsOf(node).shutdown.during('intake', disconnect, { kind: 'request' })
+  const cancels = [
+    shutdown.during('intake', disconnect, { kind: 'request' }),
+    // Very many clients can outlast the time for requests.
+    shutdown.during('grace', () => disconnected, { kind: 'background' }),
+  ]
+  return () => {
+    for (const cancel of cancels) cancel()
+  }
 }

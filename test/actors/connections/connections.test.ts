@@ -1,6 +1,7 @@
 /** @module-tag slow */
 import { deepStrictEqual } from 'node:assert'
 import { once } from 'node:events'
+import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { WebSocket, WebSocketServer } from 'ws'
@@ -9,6 +10,7 @@ import { createLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { tuple } from '../../../src/erlang/term/index.ts'
 import { Actor, ConnectedActor, type Connection, type ConnectionMessage, type TsunagiNode } from '../../../src/index.ts'
+import { countPerTurn } from '../../support/turns.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from '../hosts.ts'
 import { FakeSocket } from './fake-socket.ts'
 
@@ -280,6 +282,35 @@ describe('a connection', () => {
     void caller.actor<Chat>('Chat', 'a').onMessage
     expect(await caller.actor<Old>('Old', 'a').onMessage()).toBe('called')
     expect(() => new Chat().announce('to nobody')).not.toThrow()
+  })
+})
+
+describe('a node with many sockets', () => {
+  it('closes them over several turns when it leaves, and each with 1012 although it also drains their server', async () => {
+    const { caller, hosts } = await startChat()
+    const server = createServer().listen(0, '127.0.0.1')
+    onTestFinished(() => void server.close())
+    const counts = countPerTurn()
+    new WebSocketServer({ server }).on('connection', (socket, { url }) => {
+      const close = socket.close.bind(socket)
+      socket.close = (...status) => {
+        if (socket.readyState === WebSocket.OPEN) counts.record()
+        close(...status)
+      }
+      caller.connectActor<Chat>('Chat', 'lobby', socket, { name: `${url}` })
+    })
+    await once(server, 'listening')
+    const url = `ws://127.0.0.1:${(server.address() as AddressInfo).port}`
+    const clients = range(350).map((number) => new WebSocket(`${url}/${number}`))
+    await Promise.all(clients.map((client) => once(client, 'message')))
+    const codes = Promise.all(clients.map(async (client) => (await once(client, 'close'))[0]))
+
+    await caller.leave({ servers: [server] })
+
+    expect(new Set(await codes)).toEqual(new Set([1012]))
+    expect([counts.total, counts.peak]).toEqual([350, 100])
+    const { log } = await hosts[0].actor<Chat>('Chat', 'lobby').view()
+    expect(log.filter((line) => line.endsWith(' 1012'))).toHaveLength(350)
   })
 })
 

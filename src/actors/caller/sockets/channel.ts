@@ -2,7 +2,6 @@ import { errorMessage } from '../../../base/errors.ts'
 import {
   CLOSE,
   CLOSE_METHOD,
-  type CloseStatus,
   CONNECT_METHOD,
   MESSAGE_METHOD,
   type Output,
@@ -83,8 +82,8 @@ export class Channel {
     this.#pump(member)
   }
 
-  close(status: CloseStatus): void {
-    for (const { socket } of this.#members.values()) socket.close(status)
+  get sockets(): AcceptedSocket[] {
+    return Array.from(this.#members.values(), ({ socket }) => socket)
   }
 
   receiveFrame(host: string, fence: number, previous: number, number: number, outputs: readonly Output[]): void {

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto'
 import { withoutContext } from '../../../base/async-context.ts'
+import { closeInTurns } from '../../../base/close-in-turns.ts'
 import { errorMessage } from '../../../base/errors.ts'
 import { LogThrottle } from '../../../base/log-throttle.ts'
 import { setLatest } from '../../../base/maps.ts'
@@ -58,10 +59,12 @@ export class ConnectionEndpoint implements GatewayLinks {
     this.#watcher = new HostWatcher(this.#gateway, internals.calls.core.health, internals.clock, node.name)
 
     const { shutdown } = internals
+    const closeSockets = (): Promise<void> =>
+      closeInTurns(this.#gateway.stop(), (socket) => socket.close(CLOSE.leaving))
+    shutdown.during('withdraw', closeSockets, { kind: 'socket' })
     shutdown.add({
       has: (kind) => kind === 'socket' && this.#gateway.addresses.some((address) => this.#mayHaveHost(address)),
       advance: (phase) => {
-        if (shutdown.hasReached('withdraw')) this.#gateway.close()
         const unhandled = phase === 'close' ? this.#gateway.addresses : []
         if (unhandled.length > 0) shutdown.cutShort('socket messages or onClose() hooks were not handled', unhandled)
       },

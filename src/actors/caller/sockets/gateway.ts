@@ -25,7 +25,7 @@ export class Gateway {
   readonly #byAddress = new Map<string, Channel>()
   readonly #awaitingSync = new Set<Channel>()
   readonly #syncing = new Set<Channel>()
-  #isClosed = false
+  #isStopped = false
 
   constructor(environment: GatewayEnvironment) {
     this.#environment = environment
@@ -56,7 +56,7 @@ export class Gateway {
   }
 
   connect(address: string, socket: AcceptedSocket, data: unknown): void {
-    if (this.#isClosed) return socket.abort(CLOSE.leaving)
+    if (this.#isStopped) return socket.abort(CLOSE.leaving)
     getOrAdd(this.#byAddress, address, () => this.#open(this.#environment.createId(), address)).add(socket, data)
   }
 
@@ -79,11 +79,15 @@ export class Gateway {
     }
   }
 
-  /** Closes all sockets, including any that are connected later. */
+  /** Refuses new sockets, and returns the current ones, which the caller must close. */
+  stop(): AcceptedSocket[] {
+    this.#isStopped = true
+    return [...this.#byId.values()].flatMap(({ sockets }) => sockets)
+  }
+
+  /** Closes all sockets at once, and refuses new ones. */
   close(): void {
-    if (this.#isClosed) return
-    this.#isClosed = true
-    for (const channel of this.#byId.values()) channel.close(CLOSE.leaving)
+    for (const socket of this.stop()) socket.close(CLOSE.leaving)
   }
 
   #open(id: string, address: string): Channel {
@@ -99,7 +103,7 @@ export class Gateway {
 
   #startSyncs(): void {
     for (const channel of this.#awaitingSync) {
-      if (this.#isClosed || this.#syncing.size >= MAX_CONCURRENT_SYNCS) return
+      if (this.#isStopped || this.#syncing.size >= MAX_CONCURRENT_SYNCS) return
       if (this.#syncing.has(channel)) continue
 
       this.#awaitingSync.delete(channel)
