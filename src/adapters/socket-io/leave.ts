@@ -1,6 +1,5 @@
-import type { Server, Socket } from 'socket.io'
+import type { Server } from 'socket.io'
 import { systemClock } from '../../base/clock.ts'
-import { closeInTurns } from '../../base/close-in-turns.ts'
 import type { TsunagiNode } from '../../index.ts'
 import { internalsOf } from '../../node/internals.ts'
 
@@ -22,9 +21,6 @@ export function recordDisconnect(server: Server): void {
  * @param isCurrent whether the server still uses this node's adapter
  */
 export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: () => boolean): () => void {
-  const { shutdown } = internalsOf(node)
-  let disconnected = Promise.resolve()
-
   const disconnect = async (): Promise<void> => {
     // A server that only emits has no engine.
     const { engine } = server as Partial<Server>
@@ -36,9 +32,6 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
       next(isCurrent() ? refusal : undefined),
     )
     if (engine.clientsCount > 0) {
-      const clients = Object.values<Socket['conn']>(Reflect.get(engine, 'clients'))
-      disconnected = closeInTurns(clients, (client) => client.close(true))
-      await disconnected
       // Unlike `server.close()`, this lets the requests in flight still broadcast.
       engine.close()
       recordDisconnect(server)
@@ -46,12 +39,5 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
     if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
   }
-  const cancels = [
-    shutdown.during('intake', disconnect, { kind: 'request' }),
-    // Very many clients can outlast the time for requests.
-    shutdown.during('grace', () => disconnected, { kind: 'background' }),
-  ]
-  return () => {
-    for (const cancel of cancels) cancel()
-  }
+  return internalsOf(node).shutdown.during('intake', disconnect, { kind: 'request' })
 }

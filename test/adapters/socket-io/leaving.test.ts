@@ -11,7 +11,6 @@ import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEngines } from '../../support/pubsub-engines.ts'
-import { countPerTurn } from '../../support/turns.ts'
 
 const WAIT = { timeout: 20_000 }
 const RECOVERY = { connectionStateRecovery: {} }
@@ -38,18 +37,6 @@ async function servePair(cluster: Cluster, options: Partial<ServerOptions>, own?
   for (const { io } of [old, staying]) await expect.poll(() => io.sockets.adapter.serverCount(), WAIT).toBe(2)
   return { old, staying }
 }
-
-it.each([25_000, 0])('disconnects many clients over several turns, with a deadline of %i ms', async (deadline) => {
-  await using cluster = await Cluster.create()
-  const { old } = await servePair(cluster, RECOVERY)
-  const counts = countPerTurn()
-  old.io.on('connection', (socket) => socket.on('disconnect', () => old.node.closed || counts.record()))
-  await Promise.all(Array.from({ length: 250 }, old.open))
-
-  await old.node.leave({ deadline })
-
-  expect([counts.total, counts.peak]).toEqual([250, 100])
-})
 
 describeEngines('a Socket.IO server whose node is finishing a call', (on) => {
   it.each([{}, RECOVERY])('exchanges requests with the others until then, with the options %o', async (options) => {

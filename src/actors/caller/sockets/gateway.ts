@@ -79,10 +79,15 @@ export class Gateway {
     }
   }
 
-  /** Refuses new sockets, and returns the current ones, which the caller must close. */
+  /**
+   * Refuses new sockets, and returns the current ones, which the caller must close. They are muted, or each broadcast
+   * from `onClose` would go to all sockets that are still open.
+   */
   stop(): AcceptedSocket[] {
     this.#isStopped = true
-    return [...this.#byId.values()].flatMap(({ sockets }) => sockets)
+    const sockets = [...this.#byId.values()].flatMap((channel) => channel.sockets)
+    for (const socket of sockets) socket.mute()
+    return sockets
   }
 
   /** Closes all sockets at once, and refuses new ones. */

@@ -58,6 +58,7 @@ export class AcceptedSocket {
   #pauseTimer: Timer | undefined
   /** Whether the socket has been paused for the current backlog. */
   #isBacklogged = false
+  #isMuted = false
 
   /** @throws OptionError */
   constructor(socket: ActorSocket, limits: SocketLimits, clock: Clock = systemClock) {
@@ -98,7 +99,7 @@ export class AcceptedSocket {
 
   send({ data, wireBytes }: OutgoingMessage): void {
     const socket = this.#socket
-    if (this.status !== undefined || socket.readyState !== OPEN) return
+    if (this.status !== undefined || this.#isMuted || socket.readyState !== OPEN) return
     const { bufferedAmount } = socket
     if (bufferedAmount > this.#limits.connectionSendBytes) return this.#exceed('connectionSendBytes', CLOSE.slow)
     try {
@@ -110,11 +111,17 @@ export class AcceptedSocket {
     }
   }
 
+  /** Drops all further output, because the node is leaving and will close the socket soon. Input still goes to the actor. */
+  mute(): void {
+    this.#isMuted = true
+  }
+
   /** Closes the socket without waiting for the client. Queued messages still go to the actor. */
   close(status: CloseStatus): void {
     if (this.status !== undefined) return
-    const [code, reason] = status
-    this.status = status
+    // A muted client may have missed messages, so it must reconnect.
+    this.status = this.#isMuted ? CLOSE.leaving : status
+    const [code, reason] = this.status
     this.#raw?.uncork()
     // The closing handshake needs the client's reply.
     this.#resume()

@@ -36,6 +36,7 @@ function manualGateway() {
       onChange: () => {},
       take: () => (messages-- > 0 ? 'message' : undefined),
       send: vi.fn(),
+      mute: vi.fn(),
       close: (status: CloseStatus): void => socket.abort(status),
       abort(status: CloseStatus): void {
         socket.status ??= status
@@ -269,4 +270,14 @@ it('keeps no channel after the sync that answers a frame for an unknown one', as
   frame(1, 0, 1)
   await answer()
   expect(gateway.isEmpty).toBe(true)
+})
+
+it('a gateway that stops mutes its sockets, leaves closing them to its caller, and refuses new ones', () => {
+  const { connect, gateway } = manualGateway()
+  const sockets = [connect(), connect(0, 'Room:b')]
+
+  expect(gateway.stop()).toEqual(sockets)
+
+  for (const { mute, status } of sockets) expect([mute.mock.calls.length, status]).toEqual([1, undefined])
+  expect(connect().status).toEqual(CLOSE.leaving)
 })

@@ -121,3 +121,15 @@ it('closes a socket whose `send` throws, with a private code if it rejects the s
   accept({ close, send: fail }).socket.send(new OutgoingMessage('a'))
   expect(close).toHaveBeenLastCalledWith(CLOSE.failed[0] + 3000, CLOSE.failed[1])
 })
+
+it('a muted socket still queues input, but sends nothing, and tells its client to reconnect whoever closes it', () => {
+  const { client, socket } = accept()
+  socket.mute()
+
+  client.say('goodbye')
+  socket.send(new OutgoingMessage('missed'))
+  expect([socket.take(), client.received]).toEqual(['goodbye', []])
+
+  socket.abort([4000, 'done'])
+  expect([client.closeCode, socket.status]).toEqual([1012, CLOSE.leaving])
+})
