@@ -12,7 +12,7 @@ const common = {
   tags: [
     {
       name: 'slow',
-      description: 'Left out of `npm test`, which must finish within 90 seconds, but not of `.ci/run`.',
+      description: 'Left out of `npm test`, which must finish within 90 seconds. `.ci/run` runs those of some folders.',
     },
     { name: 'long', description: 'Left out of `npm test`, and of `.ci/run` unless that script lists the file.' },
     { name: 'build', description: 'Uses the built package, so `npm run test:changed` leaves it out.' },
