@@ -7,7 +7,7 @@ const SOCKETS_PER_TURN = 100
 let queue: Promise<unknown> = Promise.resolve()
 
 /**
- * Closes a leaving node's sockets a few at a time, after those of all earlier calls. Closing thousands at once blocks the
+ * Closes a leaving node's sockets in batches, once all earlier calls have finished. Closing thousands at once blocks the
  * event loop for seconds. The node would lose its locks, and if it is a store's loader, so would every other node.
  */
 export function closeInTurns<Socket>(sockets: readonly Socket[], close: (socket: Socket) => void): Promise<void> {

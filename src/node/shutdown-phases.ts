@@ -9,8 +9,9 @@ export const PHASES = [
   // Jobs under locks and actors' background work use their `gracePeriod`, which does not count toward the deadline.
   // Broadcasts that were waiting for discovery are sent.
   'grace',
-  // The node tells its peers, frees its name, groups and port, and closes its actors' sockets. From now on, it
-  // dials the new nodes that its peers report, because they cannot dial it. Withdrawing stops only new work.
+  // The node tells its peers, frees its name, groups and port, and starts closing its actors' sockets. From
+  // now on, it dials the new nodes that its peers report, because they cannot dial it. Withdrawing stops only
+  // new work.
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',

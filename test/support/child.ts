@@ -12,8 +12,8 @@ export interface NodeOptions {
 /**
  * Starts a child process with the same Node.js version as the test. `args` follow `node`, for example
  * `['dist/cli/main.js', 'names']`. The child inherits the test's environment, minus the variables that a user's process
- * would not have: the EPMD port, the cookie, Vitest's settings and extra CA certificates, which triple the startup time
- * of Node.js 20. A child with its own `HOME` keeps its stores there.
+ * would not have: the EPMD port, the cookie, Vitest's settings and extra CA certificates, which make Node.js 20 start
+ * three times as slowly. A child with its own `HOME` keeps its stores there.
  */
 export function startNodeProcess(args: readonly string[], options: NodeOptions = {}): OsProcess {
   const env: NodeJS.ProcessEnv = {}
