@@ -1,7 +1,12 @@
-import type { Server } from 'socket.io'
+import type { Server, Socket } from 'socket.io'
 import { systemClock } from '../../base/clock.ts'
+import { closeInTurns } from '../../base/close-in-turns.ts'
+import { errorMessage } from '../../base/errors.ts'
 import type { TsunagiNode } from '../../index.ts'
 import { internalsOf } from '../../node/internals.ts'
+
+/** The connection to a client, which all its namespaces share. */
+type Client = Socket['conn']
 
 /** How long `disconnect` handlers get while the node still works as usual. Nothing tells when they have finished. */
 const DISCONNECT_HANDLERS_MS = 1000
@@ -21,7 +26,17 @@ export function recordDisconnect(server: Server): void {
  * @param isCurrent whether the server still uses this node's adapter
  */
 export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: () => boolean): () => void {
-  const disconnect = async (): Promise<void> => {
+  const { shutdown } = internalsOf(node)
+  const waiting = new Set<Client>()
+  const disconnect = (client: Client): void => {
+    try {
+      if (waiting.delete(client)) client.close(true)
+    } catch (err) {
+      node.logger.error({ err }, `socket.io: a disconnect handler failed: ${errorMessage(err)}`)
+    }
+  }
+
+  const disconnectAll = async (): Promise<void> => {
     // A server that only emits has no engine.
     const { engine } = server as Partial<Server>
     if (engine === undefined || !isCurrent()) return
@@ -32,6 +47,8 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
       next(isCurrent() ? refusal : undefined),
     )
     if (engine.clientsCount > 0) {
+      for (const client of muteClients(server)) waiting.add(client)
+      await closeInTurns([...waiting], disconnect)
       // Unlike `server.close()`, this lets the requests in flight still broadcast.
       engine.close()
       recordDisconnect(server)
@@ -39,5 +56,30 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
     if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
   }
-  return internalsOf(node).shutdown.during('intake', disconnect, { kind: 'request' })
+
+  const cancels = [
+    shutdown.during('intake', disconnectAll, { kind: 'request' }),
+    shutdown.add({
+      // Very many clients can outlast the time for requests.
+      has: (kind) => kind === 'socket' && waiting.size > 0,
+      advance: () => {
+        if (shutdown.leftMs === 0 || shutdown.hasReached('release')) waiting.forEach(disconnect)
+      },
+    }),
+  ]
+  return () => {
+    for (const cancel of cancels) cancel()
+  }
+}
+
+/**
+ * Drops all further output to a server's clients, and returns them. Otherwise, each broadcast from a `disconnect` handler
+ * would go to every client that is still waiting. To recovery, this looks like a half-open connection.
+ */
+function muteClients({ engine, httpServer }: Server): Client[] {
+  // With uWebSockets.js, some events bypass `write`. They would move a client's offset past those that were dropped.
+  if (httpServer === undefined) return []
+  const clients = Object.values<Client>(Reflect.get(engine, 'clients'))
+  for (const client of clients) client.write = () => client
+  return clients
 }

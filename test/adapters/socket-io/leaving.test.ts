@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { setTimeout as pause } from 'node:timers/promises'
+import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { Server, type ServerOptions } from 'socket.io'
 import { io as connect } from 'socket.io-client'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -11,6 +11,7 @@ import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEngines } from '../../support/pubsub-engines.ts'
+import { countPerTurn } from '../../support/turns.ts'
 
 const WAIT = { timeout: 20_000 }
 const RECOVERY = { connectionStateRecovery: {} }
@@ -113,6 +114,76 @@ describe('a Socket.IO server whose node leaves', () => {
     expect(cluster.log.filter(({ text }) => text.startsWith('socket.io')).map(({ data }) => data)).toEqual([
       { namespace: '/' },
     ])
+  })
+})
+
+describe('a Socket.IO server with many clients', () => {
+  const COUNT = 250
+
+  async function serveMany(cluster: Cluster) {
+    const { old, staying } = await servePair(cluster, RECOVERY)
+    const counts = countPerTurn()
+    old.io.on('connection', (socket) =>
+      socket.on('disconnect', () => {
+        if (!old.node.closed) counts.record()
+        old.io.emit('left', counts.total)
+      }),
+    )
+    const clients = await Promise.all(Array.from({ length: COUNT }, old.open))
+    const greeted = clients.map((client) => new Promise((resolve) => client.once('hello', resolve)))
+    old.io.emit('hello')
+    await Promise.all(greeted)
+
+    /** Moves the client that is disconnected last to the other server, and returns the events that it gets on each. */
+    const last = clients.find(({ id }) => id === [...old.io.sockets.sockets.keys()].at(-1))!
+    const events: number[] = []
+    last.on('left', (number) => events.push(number))
+    const move = async () => {
+      await vi.waitUntil(() => last.disconnected, WAIT)
+      const before = events.splice(0)
+      Object.assign(last.io, { uri: staying.url })
+      await new Promise<void>((resolve) => last.once('connect', resolve).connect())
+      return { before, after: events, recovered: last.recovered }
+    }
+    return { old, counts, move }
+  }
+  const RECOVERED = { before: [], after: Array.from({ length: COUNT }, (_, index) => index + 1), recovered: true }
+
+  it('disconnects them over several turns, and leaves the broadcasts from that time to recovery', async () => {
+    await using cluster = await Cluster.create()
+    const { old, counts, move } = await serveMany(cluster)
+
+    await old.node.leave()
+
+    expect([counts.total, counts.peak]).toEqual([COUNT, 100])
+    expect(await move()).toEqual(RECOVERED)
+  })
+
+  it.each([
+    ['the deadline has passed', (node: TsunagiNode) => node.leave({ deadline: 0 })],
+    ['the node is closed', (node: TsunagiNode) => Promise.all([node.leave(), nextTurn().then(() => node.close())])],
+  ])('disconnects the rest at once if %s', async (_, stop) => {
+    await using cluster = await Cluster.create()
+    const { old, counts, move } = await serveMany(cluster)
+
+    await stop(old.node)
+
+    expect(counts.total).toBe(COUNT)
+    expect(await move()).toEqual(RECOVERED)
+  })
+
+  it('disconnects the others if a `disconnect` handler throws', async () => {
+    await using cluster = await Cluster.create()
+    const { old, counts } = await serveMany(cluster)
+    const [first] = old.io.sockets.sockets.values()
+    first!.on('disconnect', () => {
+      throw new Error('broken handler')
+    })
+
+    await old.node.leave()
+
+    expect(counts.total).toBe(COUNT)
+    expect(cluster.lines('error', 'broken handler')).toHaveLength(1)
   })
 })
 
