@@ -86,14 +86,17 @@ export class Reads {
     const group: QueuedRequest<KeyRange, readonly Row[]>[] = []
     const pages = await this.#request(async (connection) => {
       for (const request of this.#ranges.requests) {
-        const { limit, reverse } = (group[0] ?? request).input
-        if (request.input.limit !== limit || request.input.reverse !== reverse) continue
-        if (group.push(request) >= Math.min(MAX_GROUP_KEYS, MAX_GROUP_ROWS / Math.min(limit, PAGE_ROWS))) break
+        if (request.input.reverse !== (group[0] ?? request).input.reverse) continue
+        if (group.push(request) === MAX_GROUP_KEYS) break
       }
-      const ranges = group.map(({ input }) => input)
+      // Most ranges have few rows, so a large group gets short pages. A small group would need many more round trips.
+      const wanted = Math.max(...group.map(({ input }) => input.limit))
+      const limit = Math.min(wanted, PAGE_ROWS, Math.floor(MAX_GROUP_ROWS / group.length))
+      const ranges = group.map(({ input }) => ({ ...input, limit }))
       return ranges.length === 0 ? [] : connection.ranges(this.#session.ref.store, ranges)
     })
-    for (const [index, request] of group.entries()) request.resolve(pages[index] as Row[])
+    for (const [index, request] of group.entries())
+      request.resolve((pages[index] as Row[]).slice(0, request.input.limit))
   }
 
   /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */

@@ -74,6 +74,15 @@ function testEngine(options: () => TestClusterOptions): void {
     )
   })
 
+  it('completes concurrent lists that exceed their share of a request, in keys or in bytes', async () => {
+    const { caller } = await start(options())
+    const shelves = range(100).map((i) => caller.actor<Shelf>('Shelf', `${i}`))
+    const keys = range(60).map((key) => `${100 + key}`)
+    await Promise.all(shelves.map((shelf) => shelf.write({ ...withKeys(keys), 110: Buffer.alloc(100_000) })))
+
+    expect(await Promise.all(shelves.map((shelf) => shelf.keys()))).toEqual(shelves.map(() => keys))
+  })
+
   it('keeps the writes of methods that succeed, with their types, for each actor', async () => {
     const { caller, shelf } = await start(options())
     const values = { bytes: Buffer.from('a'), count: 1, big: 1n, '': new Set([new Date(0)]), ['😀'.repeat(250)]: null }

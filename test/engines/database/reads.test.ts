@@ -84,11 +84,19 @@ it.each([
   expect(requests).toEqual([[range], [{ ...range, ...next }]])
 })
 
-it('ranges share a request only if they have the same limit and direction', async () => {
-  const { reads, requests } = setUp([[live('a')], [live('d')]], [[live('b')]], [[]])
+it('ranges share a request if they have the same direction, and each keeps to its own limit', async () => {
+  const rows = (...keys: string[]) => keys.map(live)
+  const { reads, requests } = setUp([rows('a', 'b'), rows('d', 'e')], [[]])
   const first = { start: 'a', limit: 1, reverse: false } as KeyRange
-  const ranges = [first, { ...first, limit: 2 }, { ...first, reverse: true }, { ...first, start: 'd' }]
+  const ranges = [first, { ...first, reverse: true }, { ...first, start: 'd', limit: 2 }]
   const pages = await Promise.all(ranges.map((range) => reads.range(range)))
-  expect(pages.map((page) => page[0]?.[0])).toEqual(['a', 'b', undefined, 'd'])
-  expect(requests).toEqual([[first, ranges[3]], [ranges[1]], [ranges[2]]])
+  expect(pages.map((page) => page.map(([key]) => key))).toEqual([['a'], [], ['d', 'e']])
+  expect(requests).toEqual([[{ ...first, limit: 2 }, ranges[2]], [ranges[1]]])
+})
+
+it('many unlimited ranges share a request, with shorter pages', async () => {
+  const { reads, requests } = setUp(new Array(256).fill([]), [[]])
+  const range = { start: 'a', limit: Number.POSITIVE_INFINITY, reverse: false } as KeyRange
+  await Promise.all(Array.from({ length: 257 }, () => reads.range(range)))
+  expect(requests).toEqual([new Array(256).fill({ ...range, limit: 15 }), [{ ...range, limit: 500 }]])
 })

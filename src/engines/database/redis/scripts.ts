@@ -354,14 +354,17 @@ for i, key in ipairs(ARGV) do
 end
 return records`
 
-/** Arguments: 1 for values, then the `ZRANGE` arguments. Returns each key with its record and size; an expired key has no record. */
+/**
+ * Arguments: 1 for values, the bytes after which the page ends, then the `ZRANGE` arguments. Returns each key with its record
+ * and size; an expired key has no record.
+ */
 const SCAN_BODY = `${READING}
 local rows, bytes = {}, 0
-for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do
+for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 3))) do
   local record = liveRecord(key) or ''
   rows[i] = { key, ARGV[1] == '1' and record or string.sub(record, 1, HEADER_BYTES), #record - HEADER_BYTES }
   bytes = bytes + #record
-  if bytes > ${PAGE_BYTES} then break end
+  if bytes > tonumber(ARGV[2]) then break end
 end
 return rows`
 
