@@ -54,8 +54,9 @@ export async function measureCalls(rounds) {
  * @typedef {import('../../dist/index.js').TsunagiNode} Node
  */
 function createSwitch(caller, provider) {
-  const { responseTimes, durations } = caller[Symbol.for('tsunagi.node-internals')].calls.core.processes
-  const { core, stats } = provider[Symbol.for('tsunagi.node-internals')].calls
+  const callsOf = (/** @type {any} */ node) => node[Symbol.for('tsunagi.node-internals')].calls
+  const { responseTimes, durations } = callsOf(caller).core.processes
+  const { core, stats } = callsOf(provider)
   const method = stats.add('bench', ['echo'], false).get('echo')
   if (method === undefined) throw new Error('the method has no statistics')
   const [recordResponse, recordMethod, skip] = [responseTimes.record, method.record, () => {}]

@@ -4,7 +4,7 @@ import { released } from '../participants/nodes.mjs'
 import { pick, repeat, times, VALUE, WAIT } from './loops.mjs'
 
 /** @typedef {import('../growth.mjs').Run} Run */
-/** @typedef {import('../../dist/testing/index.js').TestCluster} TestCluster */
+/** @typedef {import('../../dist/testing/index.js').TestCluster<0>} TestCluster */
 
 const KEYS_PER_BATCH = 1000
 

@@ -7,6 +7,7 @@
  */
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
+import { pick } from '../growth/loops.mjs'
 import { answerParent, startChild } from '../harness/children.mjs'
 import { median } from '../harness/statistics.mjs'
 import { inMemory } from '../harness/stores.mjs'
@@ -66,8 +67,8 @@ async function compare() {
       if (round >= 0) rounds.push(sample)
     }
 
-    const times = [0, 1, 2].map((side) => median(rounds.map((it) => it[side])))
-    const ratio = times[0] / times[against === 'json' ? 2 : 1]
+    const times = [0, 1, 2].map((side) => median(rounds.map((it) => pick(it, side))))
+    const ratio = pick(times, 0) / pick(times, against === 'json' ? 2 : 1)
     const target = goal === undefined ? ' | ' : `≤ ${goal.toFixed(2)}× | ${ratio <= goal ? 'met' : 'MISSED'}`
     const base = against === 'json' ? '`JSON.parse`' : 'the release'
     console.log(
@@ -105,10 +106,10 @@ async function runChild({ entry }) {
 
   /** @param {(workload: (typeof WORKLOADS)[number]) => unknown} run */
   const timed = (run) => async (/** @type {number} */ index) => {
-    const before = process.cpuUsage()
-    await run(WORKLOADS[index])
+    const [workload, before] = [pick(WORKLOADS, index), process.cpuUsage()]
+    await run(workload)
     const { system, user } = process.cpuUsage(before)
-    return (user + system) / WORKLOADS[index].times
+    return (user + system) / workload.times
   }
   const update = (/** @type {string} */ key) =>
     store.update(key, (/** @type {object[]} */ list) => [...list.slice(1), row(1)])

@@ -9,6 +9,7 @@
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { pick } from '../growth/loops.mjs'
 import { answerParent, startChild } from '../harness/children.mjs'
 import { median } from '../harness/statistics.mjs'
 import { released } from '../participants/nodes.mjs'
@@ -66,18 +67,19 @@ async function write(nodes, workload) {
   const before = await cpu()
   await nodes[Math.min(1, nodes.length - 1)]('write', workload)
   await Promise.all(nodes.map((node) => node('catchUp')))
-  return ((await cpu()) - before) / WORKLOADS[workload].writes
+  return ((await cpu()) - before) / pick(WORKLOADS, workload).writes
 }
 
 /** @param {string} title @param {string} unit @param {any[][]} sides @param {(nodes: any[]) => Promise<number>} run */
 async function measure(title, unit, sides, run) {
+  /** @type {[number, number][]} */
   const rounds = []
   for (let round = -WARM_UP_ROUNDS; round < Number(values.rounds); round++) {
-    const sample = [await run(sides[0]), await run(sides[1])]
-    if (round >= 0) rounds.push(sample)
+    const [today, last] = [await run(pick(sides, 0)), await run(pick(sides, 1))]
+    if (round >= 0) rounds.push([today, last])
   }
 
-  const amounts = [0, 1].map((side) => `${median(rounds.map((it) => it[side])).toFixed(1)} ${unit}`)
+  const amounts = [0, 1].map((side) => `${median(rounds.map((it) => pick(it, side))).toFixed(1)} ${unit}`)
   const ratios = rounds.map(([today, last]) => today / last)
   const range = `${Math.min(...ratios).toFixed(2)} to ${Math.max(...ratios).toFixed(2)}`
   const verdict = `at most ${TARGET}×: ${median(ratios) <= TARGET ? 'met' : 'MISSED'}`
@@ -106,7 +108,7 @@ async function runChild({ entry, index, addresses }) {
     cpu: () => Object.values(process.cpuUsage()).reduce((a, b) => a + b),
     catchUp: () => store.catchUp(),
     async write(workload) {
-      const { writers, writes } = WORKLOADS[workload]
+      const { writers, writes } = pick(WORKLOADS, workload)
       let written = 0
       const loop = async () => {
         while (written < writes) await store.put(`key:${written++ % KEYS}`, VALUE)
