@@ -141,6 +141,8 @@ async function heldStreams(run) {
   await repeat(run.size, 100, (i) => pick(streams, i).next())
   await run.measure('item', 10 * run.size, () => repeat(10, 1, () => Promise.all([readAll(), score.add()])))
   await Promise.all(streams.map((stream) => stream.return?.()))
+  // A generator ends only once it resumes. Until then, its memory would count against the next run.
+  await score.add()
 }
 
 /** @param {Run} run */
