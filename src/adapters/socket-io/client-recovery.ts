@@ -17,7 +17,7 @@ import { catchUp, type SavedSession } from './missed-events.ts'
 import { MissingNodes, type MissingNodesHost } from './missing-nodes.ts'
 import type { ClaimReply, PeerServers } from './peer-servers.ts'
 import { type RecoveryBudget, RecoveryLog, type SocketEffect } from './recovery-log.ts'
-import { SessionCustody } from './session-custody.ts'
+import { SessionCustody, type SessionHandover } from './session-custody.ts'
 import { restoredData } from './session-data.ts'
 import { type ServerSocket, SocketHistories } from './socket-histories.ts'
 import { mergeClocks, parseClock, senderName, type VectorClock } from './vector-clock.ts'
@@ -32,7 +32,7 @@ export interface RecoveryHost extends Pick<MissingNodesHost, 'isDown'> {
   readonly retentionMs: number
   readonly budget: RecoveryBudget
   readonly peers: PeerServers
-  publish(type: typeof HANDOVER, data: unknown): void
+  publish(type: typeof HANDOVER, handover: SessionHandover): void
   forEachSocket(target: Audience, visit: (socket: ServerSocket) => void): void
   /** Called when events or sessions are dropped early. */
   onFull(): void

@@ -28,6 +28,7 @@ export function recordDisconnect(server: Server): void {
 export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: () => boolean): () => void {
   const { shutdown } = internalsOf(node)
   const waiting = new Set<Client>()
+  let isDisconnecting = false
   const disconnect = (client: Client): void => {
     try {
       if (waiting.delete(client)) client.close(true)
@@ -40,6 +41,7 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     // A server that only emits has no engine.
     const { engine } = server as Partial<Server>
     if (engine === undefined || !isCurrent()) return
+    isDisconnecting = true
 
     // The HTTP server may still be listening, and a client that came back here would lose its session.
     const refusal = new Error('the node is leaving')
@@ -55,13 +57,14 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
     }
     const leftMs = (handlersEnd.get(server) ?? 0) - systemClock.now()
     if (leftMs > 0) await new Promise<void>((resolve) => node.clock.after(leftMs, resolve, { keepAlive: true }))
+    isDisconnecting = false
   }
 
   const cancels = [
     shutdown.during('intake', disconnectAll, { kind: 'request' }),
     shutdown.add({
       // Very many clients can outlast the time for requests.
-      has: (kind) => kind === 'socket' && waiting.size > 0,
+      has: (kind) => kind === 'socket' && isDisconnecting,
       advance: () => {
         if (shutdown.leftMs === 0 || shutdown.hasReached('release')) waiting.forEach(disconnect)
       },
@@ -73,13 +76,14 @@ export function disconnectAtLeave(server: Server, node: TsunagiNode, isCurrent: 
 }
 
 /**
- * Drops all further output to a server's clients, and returns them. Otherwise, each broadcast from a `disconnect` handler
- * would go to every client that is still waiting. To recovery, this looks like a half-open connection.
+ * Drops all further messages to and from a server's clients, and returns them. Otherwise, each broadcast from a `disconnect`
+ * handler would go to every client that is still waiting. A message that was handled without its acknowledgement would be
+ * handled again if the client retries. To recovery, this looks like a half-open connection.
  */
 function muteClients({ engine, httpServer }: Server): Client[] {
   // With uWebSockets.js, some events bypass `write`. They would move a client's offset past those that were dropped.
   if (httpServer === undefined) return []
   const clients = Object.values<Client>(Reflect.get(engine, 'clients'))
-  for (const client of clients) client.write = () => client
+  for (const client of clients) client.removeAllListeners('data').write = () => client
   return clients
 }

@@ -178,7 +178,10 @@ export class Participant {
       retentionMs: this.#retentionMs,
       budget,
       peers: this.peers,
-      publish: (type, data) => this.publish(type, data),
+      publish: (type, handover) => {
+        this.publish(type, handover)
+        if (handover.sessions.length > 0) void this.channel.awaitDelivery(() => this.peers.reachAll())
+      },
       forEachSocket: (target, visit) => this.#owner.forEachSocket?.(target, visit),
       onFull: () => this.logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
       isDown: (node, port) => this.channel.isDown(node, port),

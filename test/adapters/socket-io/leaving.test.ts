@@ -9,6 +9,7 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAdapter, type TsunagiAdapterOptions } from '../../../src/adapters/socket.io.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
+import { startCluster } from '../../../src/testing/cluster.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEngines } from '../../support/pubsub-engines.ts'
 import { countPerTurn } from '../../support/turns.ts'
@@ -91,6 +92,21 @@ describe('a Socket.IO server whose node leaves', () => {
     expect(await staying.node.store().get('offline', { consistent: true })).toBe(true)
   })
 
+  it('stays until a busy server has read its sessions', async () => {
+    await using cluster = await startCluster(2)
+    const [old, staying] = [await serve(cluster.nodes[0], RECOVERY), await serve(cluster.nodes[1], RECOVERY)]
+    for (const { io } of [old, staying]) await expect.poll(() => io.sockets.adapter.serverCount(), WAIT).toBe(2)
+    await old.open()
+
+    cluster.pause(staying.node)
+    const left = old.node.leave()
+    // This outlasts the first request for a reply.
+    await pause(6500)
+    expect(old.node.pubsub('socket.io').closed).toBe(false)
+    cluster.resume(staying.node)
+    await left
+  })
+
   it('waits for the `disconnect` handler of a client that has just gone', async () => {
     await using cluster = await Cluster.create()
     const { io, node, open } = await serve(await cluster.start('old'), {})
@@ -145,7 +161,7 @@ describe('a Socket.IO server with many clients', () => {
       await new Promise<void>((resolve) => last.once('connect', resolve).connect())
       return { before, after: events, recovered: last.recovered }
     }
-    return { old, counts, move }
+    return { old, staying, counts, last, move }
   }
   const RECOVERED = { before: [], after: Array.from({ length: COUNT }, (_, index) => index + 1), recovered: true }
 
@@ -170,6 +186,37 @@ describe('a Socket.IO server with many clients', () => {
 
     expect(counts.total).toBe(COUNT)
     expect(await move()).toEqual(RECOVERED)
+  })
+
+  it('handles no message that it cannot acknowledge', async () => {
+    await using cluster = await Cluster.create()
+    const { old, last } = await serveMany(cluster)
+    const socket = old.io.sockets.sockets.get(last.id!)!
+    const [onPacket, onChat] = [vi.fn(), vi.fn()]
+    socket.on('chat', onChat).conn.on('packet', onPacket)
+
+    last.emit('chat', () => {})
+    await old.node.leave()
+
+    expect([onPacket.mock.calls.length, onChat.mock.calls.length]).toEqual([1, 0])
+  })
+
+  it('gives the last `disconnect` handler its second if the time for requests is up', async () => {
+    await using cluster = await Cluster.create()
+    const { io, node, open } = await serve(await cluster.start('old'), {})
+    const wasClosed = deferred<boolean>()
+    io.on('connection', (socket) =>
+      socket.on('disconnect', () => {
+        // Requests get 5 s.
+        Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5000)
+        void pause(500).then(() => wasClosed.resolve(node.closed))
+      }),
+    )
+    await open()
+
+    await node.leave()
+
+    expect(await wasClosed.promise).toBe(false)
   })
 
   it('disconnects the others if a `disconnect` handler throws', async () => {

@@ -24,7 +24,7 @@ export class SimulatedServer extends EventEmitter {
     this.name = name
     this.#network = network
     const node = {
-      [NODE_INTERNALS]: { shutdown: { during: () => () => {} } },
+      [NODE_INTERNALS]: { shutdown: { add: () => () => {}, during: () => () => {} } },
       logger: this.log,
       discovered: async () => {},
       pubsub: () => this,
