@@ -8,7 +8,7 @@ import { withNode } from '../../base/node-argument.ts'
 import { probePort } from '../../base/port-probe.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
-import type { Term } from '../../erlang/term/index.ts'
+import { atom, type Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { Delivery, EngineFactory, PubSubEvents, Subscription } from '../../pubsub/index.ts'
@@ -62,7 +62,6 @@ export class NamespaceChannel {
   /** JSON messages. One broadcast per batch is much cheaper than one per message. */
   #batch: string[] = []
   #batchChars = 0
-  #isReceiving = true
 
   /** @throws like `node.pubsub` */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ChannelOptions) {
@@ -166,36 +165,36 @@ export class NamespaceChannel {
   }
 
   /**
-   * Keeps a leaving node open until the other servers have read its messages. A busy server could otherwise find the
-   * connection reset first.
-   *
-   * @param ask makes a request, and resolves to whether all servers have replied in time
+   * Makes `leave()` wait until some nodes have read the messages so far. A busy node could otherwise find the connection
+   * reset first. A broker needs no such wait, because it holds the messages for them.
    */
-  async awaitDelivery(ask: () => Promise<boolean>): Promise<void> {
-    if (this.#link === undefined) return
-    const { shutdown } = internalsOf(this.#link.node)
-    const remove = shutdown.add({ has: (kind) => kind === 'socket' && this.#isReceiving })
-    for (let isRead = false; !isRead && this.#isReceiving; ) isRead = await ask()
-    remove()
+  awaitDelivery(peers: readonly string[]): void {
+    if (this.#link?.pubsub.engine !== 'mesh') return
+    const internals = internalsOf(this.#link.node)
+    this.flush()
+
+    const sentAt = internals.clock.now()
+    const remove = internals.shutdown.add({ has: (kind) => kind === 'output' })
+    const isAwaited = (peer: string): boolean =>
+      internals.linkTo(atom(peer)) !== undefined && !internals.calls.core.health.hasAnswered(peer, sentAt, check)
+    const check = (): void => {
+      if (!peers.some(isAwaited)) remove()
+    }
+    check()
   }
 
   close(): void {
-    this.#isReceiving = false
     this.flush()
     this.#link?.close()
   }
 
   #open(node: TsunagiNode): PubSubImpl {
-    const { name, engine, namespace, uid, events, onResponse } = this.#options
+    const { name, engine, namespace, uid, events, onResponse, onWithdrawal } = this.#options
     const pubsub = node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) }) as PubSubImpl
     const messages = pubsub.subscribe(namespace, { onMessage: (term, delivery) => this.#receive(term, delivery) })
     const responses = pubsub.subscribe(uid, { onMessage: onResponse })
     // Each namespace adds listeners, so there is no sensible limit.
     const removeListeners = addListeners<PubSubEvents>(pubsub.setMaxListeners(0), events)
-    const onWithdrawal = (): void => {
-      this.#isReceiving = false
-      this.#options.onWithdrawal()
-    }
     const emitter = (pubsub as EventEmitter).on(BEFORE_WITHDRAWAL, onWithdrawal)
     const close = (): void => {
       messages.close()

@@ -180,7 +180,8 @@ export class Participant {
       peers: this.peers,
       publish: (type, handover) => {
         this.publish(type, handover)
-        if (handover.sessions.length > 0) void this.channel.awaitDelivery(() => this.peers.reachAll())
+        if (handover.sessions.length > 0)
+          this.channel.awaitDelivery(handover.successors.flatMap((uid) => this.peers.get(uid)?.node ?? []))
       },
       forEachSocket: (target, visit) => this.#owner.forEachSocket?.(target, visit),
       onFull: () => this.logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),

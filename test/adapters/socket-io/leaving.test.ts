@@ -1,7 +1,8 @@
 /** @module-tag slow */
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { setImmediate as nextTurn, setTimeout as pause } from 'node:timers/promises'
 import { Server, type ServerOptions } from 'socket.io'
 import { io as connect } from 'socket.io-client'
@@ -9,7 +10,6 @@ import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createAdapter, type TsunagiAdapterOptions } from '../../../src/adapters/socket.io.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
-import { startCluster } from '../../../src/testing/cluster.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEngines } from '../../support/pubsub-engines.ts'
 import { countPerTurn } from '../../support/turns.ts'
@@ -92,18 +92,23 @@ describe('a Socket.IO server whose node leaves', () => {
     expect(await staying.node.store().get('offline', { consistent: true })).toBe(true)
   })
 
-  it('stays until a busy server has read its sessions', async () => {
-    await using cluster = await startCluster(2)
-    const [old, staying] = [await serve(cluster.nodes[0], RECOVERY), await serve(cluster.nodes[1], RECOVERY)]
-    for (const { io } of [old, staying]) await expect.poll(() => io.sockets.adapter.serverCount(), WAIT).toBe(2)
+  it.each([false, true])('stays until a busy server has read its sessions (closed first: %s)', async (closesFirst) => {
+    await using cluster = await Cluster.create()
+    const links: Socket[] = []
+    const collect = (message: unknown): void => void links.push((message as { socket: Socket }).socket)
+    const channels = ['net.client.socket', 'net.server.socket']
+    for (const name of channels) subscribe(name, collect)
+    const { old } = await servePair(cluster, RECOVERY)
+    for (const name of channels) unsubscribe(name, collect)
     await old.open()
 
-    cluster.pause(staying.node)
-    const left = old.node.leave()
-    // This outlasts the first request for a reply.
-    await pause(6500)
-    expect(old.node.pubsub('socket.io').closed).toBe(false)
-    cluster.resume(staying.node)
+    for (const link of links) link.pause()
+    if (closesFirst) await old.io.close()
+    const left = old.node.leave({ deadline: WAIT.timeout })
+    // The handlers, the withdrawal and the closing link take a second each.
+    await pause(4000)
+    expect(old.node.closed).toBe(false)
+    for (const link of links) link.resume()
     await left
   })
 
