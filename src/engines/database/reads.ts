@@ -58,9 +58,16 @@ export class Reads {
   /** See `RemoteValues.range`. */
   async range(range: KeyRange): Promise<EntryPage> {
     const rows = await this.#ranges.add(range, {})
-    const [page, last] = [liveEntries(this.reader, rows), rows.at(-1)?.key]
-    if (page.length > 0 || last === undefined) return page
-    return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })
+    const last = rows.at(-1)
+    if (last === undefined) return []
+
+    // A value that was too large for the reply ends its page.
+    const isOmitted = typeof last.value === 'number'
+    const page = liveEntries(this.reader, isOmitted ? rows.slice(0, -1) : rows)
+    const entry = isOmitted ? await this.#queue.add(last.key, {}) : undefined
+    if (entry !== undefined) return [...page, [last.key, entry]]
+    if (page.length > 0) return page
+    return this.range(range.reverse ? { ...range, end: last.key } : { ...range, start: `${last.key}\0` })
   }
 
   #page(send: (connection: ServerConnection) => Promise<Row[]>, options: WaitOptions = {}): Promise<Row[]> {

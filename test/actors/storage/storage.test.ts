@@ -32,6 +32,11 @@ class Shelf extends StorageActor {
     return [...(await this.storage.list(options)).keys()]
   }
 
+  async firstSize(options: StorageListOptions): Promise<number> {
+    const [first] = (await this.storage.list(options)).values()
+    return (first as Buffer).length
+  }
+
   /** Replaces the first and the last key, which a scan reads at different times. */
   advance(): void {
     const old = this.state.version++
@@ -81,6 +86,8 @@ function testEngine(options: () => TestClusterOptions): void {
     await Promise.all(shelves.map((shelf) => shelf.write({ ...withKeys(keys), 110: Buffer.alloc(100_000) })))
 
     expect(await Promise.all(shelves.map((shelf) => shelf.keys()))).toEqual(shelves.map(() => keys))
+    const sizes = await Promise.all(shelves.map((shelf) => shelf.firstSize({ start: '110' })))
+    expect(sizes).toEqual(shelves.map(() => 100_000))
   })
 
   it('keeps the writes of methods that succeed, with their types, for each actor', async () => {

@@ -94,6 +94,14 @@ it('ranges share a request if they have the same direction, and each keeps to it
   expect(requests).toEqual([[{ ...first, limit: 2 }, ranges[2]], [ranges[1]]])
 })
 
+it('a value that is too large for a range is read by its key, and skipped if it has gone', async () => {
+  const omitted = (key: string) => ({ ...live(key), value: 0 })
+  const { reads, requests } = setUp([[omitted('a')]], [], [[live('b'), omitted('c')]], [live('c')])
+  const range = { start: 'a', end: 'z', limit: 9, reverse: false }
+  expect((await reads.range(range)).map(([key, { value }]) => `${key} ${value}`)).toEqual(['b 1', 'c 1'])
+  expect(requests).toEqual([[range], ['a'], [{ ...range, start: 'a\0' }], ['c']])
+})
+
 it('many unlimited ranges share a request, with shorter pages', async () => {
   const { reads, requests } = setUp(new Array(256).fill([]), [[]])
   const range = { start: 'a', limit: Number.POSITIVE_INFINITY, reverse: false } as KeyRange

@@ -125,11 +125,12 @@ export function createStatements(installation: Installation, lockTimeout: string
   ) page`
   const scan = (value: string, maxBytes: number): string => `
     select ${columns(value)} from ${page('id', '$2', '$3')} where bytes_before < ${maxBytes} order by id`
+  const share = `${PAGE_BYTES} / cardinality($2::bytea[])`
   const ranges = (order: string): string => `
-    select ${columns('value')}, n
+    select ${columns(`case when length(value) <= ${share} then value else '' end`)}, n
     from unnest($2::bytea[], $3::bytea[]) with ordinality r (from_id, to_id, n),
       lateral ${page(order, 'from_id', 'to_id')}
-    where bytes_before < ${PAGE_BYTES} / cardinality($2) order by n, ${order}`
+    where bytes_before < ${share} order by n, ${order}`
 
   return {
     heartbeat: `

@@ -355,14 +355,15 @@ end
 return records`
 
 /**
- * Arguments: 1 for values, the bytes after which the page ends, then the `ZRANGE` arguments. Returns each key with its record
- * and size; an expired key has no record.
+ * Arguments: the size of the largest value to include, the bytes after which the page ends, then the `ZRANGE` arguments.
+ * Returns each key with its record and size; an expired key has no record.
  */
 const SCAN_BODY = `${READING}
 local rows, bytes = {}, 0
 for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 3))) do
   local record = liveRecord(key) or ''
-  rows[i] = { key, ARGV[1] == '1' and record or string.sub(record, 1, HEADER_BYTES), #record - HEADER_BYTES }
+  local size = #record - HEADER_BYTES
+  rows[i] = { key, size <= tonumber(ARGV[1]) and record or string.sub(record, 1, HEADER_BYTES), size }
   bytes = bytes + #record
   if bytes > tonumber(ARGV[2]) then break end
 end
