@@ -432,7 +432,10 @@ select
   coalesce(long_key, id),
   version,
   case
-    when coalesce(expires_at > (date_part('epoch', clock_timestamp()) * 1000)::bigint, true) then value
+    when coalesce(expires_at > (date_part('epoch', clock_timestamp()) * 1000)::bigint, true) then case
+      when length(value) <= 8388608 / cardinality($2::bytea[]) then value
+      else ''
+    end
   end,
   stale_at,
   expires_at,
@@ -472,7 +475,7 @@ from
       $4
   ) page
 where
-  bytes_before < 8388608 / cardinality($2)
+  bytes_before < 8388608 / cardinality($2::bytea[])
 order by
   n,
   id;
@@ -484,7 +487,10 @@ select
   coalesce(long_key, id),
   version,
   case
-    when coalesce(expires_at > (date_part('epoch', clock_timestamp()) * 1000)::bigint, true) then value
+    when coalesce(expires_at > (date_part('epoch', clock_timestamp()) * 1000)::bigint, true) then case
+      when length(value) <= 8388608 / cardinality($2::bytea[]) then value
+      else ''
+    end
   end,
   stale_at,
   expires_at,
@@ -524,7 +530,7 @@ from
       $4
   ) page
 where
-  bytes_before < 8388608 / cardinality($2)
+  bytes_before < 8388608 / cardinality($2::bytea[])
 order by
   n,
   id desc;
