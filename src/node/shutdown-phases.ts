@@ -53,7 +53,7 @@ export type WorkKind =
   | 'earlier-call'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'
-  /** Bytes that are queued for a peer. */
+  /** Bytes that are queued for a peer, and Socket.IO sessions that it has not read. */
   | 'output'
   /** Messages and close events of this node's sockets. */
   | 'socket'
