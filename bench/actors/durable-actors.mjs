@@ -6,8 +6,8 @@
  * the median over alternating rounds.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { startNode } from '../../dist/index.js'
 import { repeat } from '../harness/repeat.mjs'
 import { median } from '../harness/statistics.mjs'
 import { finish, startActorHost, thisBuild } from '../participants/actor-host.mjs'
@@ -35,7 +35,9 @@ async function compare(label, ...pair) {
 }
 
 /** Returns a function that measures writes per second. @param {{ port: number }} host @param {number} size */
-async function startCallers({ port }, size) {
+async function startCallers({ port }, size, build = thisBuild) {
+  /** @type {typeof import('../../dist/index.js')} */
+  const { startNode } = await import(pathToFileURL(build).href)
   /** @type {import('../../dist/index.js').StartOptions} */
   const options = { cookie: 'bench', epmd: false, listen: false, mesh: false, connectTo: [`host@127.0.0.1:${port}`] }
   const nodes = await Promise.all(
@@ -71,7 +73,7 @@ console.log('| | Ratio | Result | Baseline |\n|---|--:|--:|--:|')
 for (const store of values.only.includes('callers') ? /** @type {const} */ (['directory', 'PostgreSQL']) : []) {
   const host = await startActorHost(store, thisBuild)
   const [one, many] = [await startCallers(host, 1), await startCallers(host, NODES)]
-  const previous = await startCallers(await startActorHost(store, released), 1)
+  const previous = await startCallers(await startActorHost(store, released), 1, released)
   await compare(`Writes/s from one node, relative to the last release (${store})`, one, previous)
   await compare(`Writes/s from ${NODES} nodes, relative to one (${store})`, many, one)
 }
