@@ -144,7 +144,7 @@ export class ActorState {
     const defaults = copyValue(initial, this.#types) as Record<string, unknown>
     for (const name of this.#defaultFields) delete defaults[name]
     this.#hasDefaults = Object.keys(defaults).some((name) => !Object.hasOwn(migrated, name))
-    return { ...defaults, ...migrated }
+    return Object.setPrototypeOf({ ...defaults, ...migrated }, Object.getPrototypeOf(migrated))
   }
 
   /** What a migration adds is copied, because it may be a shared constant. The rest may be linked to a connection's data. */

@@ -1,9 +1,10 @@
 // Records what the encoding of a state or of a connection's data cannot: the identity of its objects. That tells whether a
 // turn has changed anything, lets a rollback restore the very objects that the actor's fields refer to, and finds the
-// objects that are in several places.
+// objects that are in several places or have no prototype.
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import { setProperty } from '../../erlang/term/decoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import {
   contentsOf,
@@ -19,8 +20,11 @@ import {
 /** A property's name or, in a list, a `Map` or a `Set`, a position in its contents. */
 export type Step = string | number
 
-/** Two paths from the root: the first place of an object, and another one. This is a stored format. */
-export type Link = readonly [first: readonly Step[], other: readonly Step[]]
+/**
+ * Two paths from the root: the first place of an object, and another one. A path by itself leads to an object without a
+ * prototype. This is a stored format.
+ */
+export type Link = readonly [first: readonly Step[], other: readonly Step[]] | readonly [path: readonly Step[]]
 
 /** An object, with its contents at one moment, and the first place in which it was found. */
 export interface Part {
@@ -42,7 +46,7 @@ export class ObjectGraph {
   readonly root: unknown
   /** Each object once, outer ones first. */
   readonly parts: readonly Part[]
-  /** Undefined if no object is in two places. */
+  /** Undefined instead of empty. */
   readonly links: readonly Link[] | undefined
   /** The first such property, if there is one. */
   readonly unstorable: Unstorable | undefined
@@ -91,6 +95,10 @@ export class ObjectGraph {
           step,
         }
         found.set(object, part)
+        if (kind === 'object' && Object.getPrototypeOf(object) === null) {
+          links ??= []
+          links.push([pathOf(part)])
+        }
         const extra = isSame ? undefined : extraProperties(object, kind)[0]
         if (extra !== undefined) unstorable ??= { path: `${describePath(part)}.${extra}`, reason: 'extra' }
       } else if (!Object.isFrozen(object)) {
@@ -181,7 +189,7 @@ export function describePath({ parent, step }: Part): string {
   return describePath(parent) + (parent.kind === 'object' ? `.${step}` : `[${parent.kind === 'list' ? step : '…'}]`)
 }
 
-/** Makes the copies that decoding has produced one object again. A link that does not fit the value is ignored. */
+/** Restores what a value has lost by being encoded and decoded. A link that does not fit the value is ignored. */
 export function applyLinks(root: unknown, links: readonly Link[]): void {
   // A `Map` or a `Set` is refilled only once, however many of its members are linked.
   const collections = new Map<object, unknown[]>()
@@ -201,8 +209,11 @@ export function applyLinks(root: unknown, links: readonly Link[]): void {
 
   for (const [first, other] of links) {
     const object = follow(first)
-    if (!isMutable(object) || !isMutable(follow(other))) continue
-    setProperty(slotsOf(follow(other.slice(0, -1))) as Record<Step, Term>, String(other.at(-1)), object as Term)
+    if (other === undefined) {
+      if (isPlainObject(object)) Object.setPrototypeOf(object, null)
+    } else if (isMutable(object) && isMutable(follow(other))) {
+      setProperty(slotsOf(follow(other.slice(0, -1))) as Record<Step, Term>, String(other.at(-1)), object as Term)
+    }
   }
   for (const [collection, contents] of collections) setContents(collection, kindOf(collection), contents)
 }

@@ -79,6 +79,24 @@ describe.each([
   })
 })
 
+describe('an object without a prototype', () => {
+  it.each([
+    ['a field', ({ state }) => (state.counts = Object.create(null)), (state) => state.counts],
+    ['a value of a Map', ({ state }) => (state.map = new Map([[1, Object.create(null)]])), (state) => state.map.get(1)],
+    ['in two places', ({ state }) => (state.list = new Array(2).fill(Object.create(null))), (state) => state.list[1]],
+    ['the state itself', (actor) => (actor.state = Object.create(null)), (state) => state],
+  ])('inherits no keys after a restart, if it is %s', async (_, create, find) => {
+    await using actor = await host({})
+    const count = (word) => actor.run(({ state }) => (find(state)[word] = (find(state)[word] ?? 0) + 1))
+    await actor.run(create)
+    await count('tea')
+    await actor.restart()
+    expect([await count('constructor'), await count('__proto__')]).toEqual([1, 1])
+    await actor.restart()
+    expect([await count('tea'), await count('__proto__'), await count('toString')]).toEqual([2, 2, 1])
+  })
+})
+
 describe('a subclass of Set or Map', () => {
   class Names extends Set {}
 

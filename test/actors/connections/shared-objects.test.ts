@@ -48,6 +48,13 @@ it.for(
   ])
 })
 
+it("an object without a prototype in a connection's data has none after a restart", async () => {
+  const { restart, run } = await startGame()
+  await run((_, ada) => (ada.data.seen = Object.create(null)))
+  await restart()
+  expect(await run((_, ada) => 'constructor' in ada.data.seen)).toBe(false)
+})
+
 it('two connections share an object across a restart, until a turn has separated them', async () => {
   const { restart, run } = await startGame()
   const isShared = (_, ada, bob) => ada.data.match === bob.data.match
