@@ -1,10 +1,12 @@
 import type { EngineContext } from '../../store/engine/engine.ts'
-import { type MemoryGauge, type MemoryUsage, processGauge } from './memory-gauge.ts'
+import { type Footprint, type MemoryGauge, type MemoryUsage, processGauge } from './memory-gauge.ts'
 import type { Replica } from './replication/raft/replica.ts'
 
 const WARNING_THRESHOLD = 0.5
 /** Leaves headroom for garbage, for a failover, and for the table's map, which doubles in size when it grows. */
 const FULL_THRESHOLD = 0.7
+/** A transfer that takes the process this far may well crash it. */
+const TRANSFER_THRESHOLD = 0.85
 /** How far usage must fall below a threshold to leave it, so that the state does not flap. */
 const HYSTERESIS = 0.05
 /** Above 2^23 keys, a `Map` with frequent deletions tries to grow beyond V8's maximum size, and throws. */
@@ -18,7 +20,7 @@ const FULL_STORE = 'store-full'
 export interface CapacityOptions {
   /** Sends a notice to a peer: the reason this node is full, or an empty payload if it has room again. */
   readonly send: (peer: string, notice: Uint8Array) => void
-  /** Whether a directory is being read. */
+  /** Whether a directory is being read, or a replaced table is still in use. */
   readonly isLoading: () => boolean
   readonly gauge?: MemoryGauge
 }
@@ -37,7 +39,9 @@ export class Capacity {
   /** The peers that are full. A notice applies only to the incarnation of the store that sent it. */
   readonly #notices = new Map<string, { readonly client: string; readonly reason: string }>()
   #ownReason: string | undefined
+  readonly #isLoading: () => boolean
   #hasWarned = false
+  #hasReportedTransfer = false
   #checkedSize = 0
   #checkedBytes = 0
   #announcedAt = Number.NEGATIVE_INFINITY
@@ -47,10 +51,19 @@ export class Capacity {
     this.#replica = replica
     this.#send = send
     this.#gauge = gauge
-    this.#leaveGauge = gauge.add(() => {
-      const { size, bytes } = replica.largestTable
-      return { entries: size, bytes, isLoading: isLoading() }
-    })
+    this.#isLoading = isLoading
+    this.#leaveGauge = gauge.add(() => this.#footprint)
+  }
+
+  /** Counts the table, or the snapshot that is arriving to replace it if that is already larger. */
+  get #footprint(): Footprint {
+    const { follower, table } = this.#replica
+    const { incoming } = follower.receiver
+    if (incoming === undefined) return { entries: table.size, bytes: table.bytes, isLoading: this.#isLoading() }
+
+    const { size, bytes } = incoming.entries.bytes > table.bytes ? incoming.entries : table
+    const duringTransfer = { entries: table.size + incoming.added.size, bytes: table.bytes + incoming.added.bytes }
+    return { entries: size, bytes, isLoading: true, duringTransfer }
   }
 
   /** Call at least once per heartbeat. Only this method reports the condition, so that no write has to. */
@@ -69,9 +82,10 @@ export class Capacity {
 
   /** Call after each event loop turn that may have changed the store. */
   turnEnded(): void {
-    const { size, bytes } = this.#replica.largestTable
+    const footprint = this.#footprint
+    const { entries, bytes } = footprint.duringTransfer ?? footprint
     const isDue =
-      Math.abs(size - this.#checkedSize) >= CHECK_INTERVAL_KEYS ||
+      Math.abs(entries - this.#checkedSize) >= CHECK_INTERVAL_KEYS ||
       Math.abs(bytes - this.#checkedBytes) >= CHECK_INTERVAL_BYTES
     if (isDue) this.#check()
   }
@@ -89,12 +103,15 @@ export class Capacity {
   }
 
   #check(): void {
-    const { size, bytes } = this.#replica.largestTable
-    this.#checkedSize = size
-    this.#checkedBytes = bytes
+    const footprint = this.#footprint
+    const held = footprint.duringTransfer ?? footprint
+    this.#checkedSize = held.entries
+    this.#checkedBytes = held.bytes
 
     const usage = this.#gauge.usage()
-    const reason = this.#reasonToReject(usage, size)
+    if (held === footprint) this.#hasReportedTransfer = false
+    else if (!this.#hasReportedTransfer) this.#checkTransfer(usage)
+    const reason = this.#reasonToReject(usage, footprint.entries)
     const hasChanged = (reason === undefined) !== (this.#ownReason === undefined)
     this.#ownReason = reason
     this.#warnEarly(usage)
@@ -105,6 +122,20 @@ export class Capacity {
     if (reason === undefined) logger.info({ store: name }, `store ${name} has room to grow again on this node`)
     else logger.error({ store: name }, reason)
     this.#announce()
+  }
+
+  /** Explains a crash that two tables may cause. Rejecting writes would not prevent it. */
+  #checkTransfer(withOneTable: MemoryUsage): void {
+    const usage = this.#gauge.usage(true)
+    if (usage.share < Math.max(TRANSFER_THRESHOLD, withOneTable.share + HYSTERESIS)) return
+    this.#hasReportedTransfer = true
+
+    const { host, logger, name, options } = this.#context
+    const problem = `store ${name} may run out of memory, because it keeps its outdated copy until the current one has arrived`
+    const restart =
+      options.directory === undefined ? 'restart it' : `restart it without its folder in ${options.directory}`
+    const advice = `If the process crashes, raise that limit or, if the other nodes have a quorum, ${restart}`
+    logger.error({ store: name }, `${problem}: ${host.name} uses ${amountOf(usage)}. ${advice}`)
   }
 
   #reasonToReject(usage: MemoryUsage, size: number): string | undefined {
@@ -140,12 +171,16 @@ export class Capacity {
   }
 }
 
-function describe(node: string, { resource, share, limitBytes }: MemoryUsage): string {
-  const amount = `${percent(share)} of its ${Math.round(limitBytes / 2 ** 20)} MiB ${resource} limit`
-  if (resource === 'heap') return `${node} uses ${amount}. Delete keys, shorten TTLs, or raise --max-old-space-size`
+function describe(node: string, usage: MemoryUsage): string {
+  const advice =
+    usage.resource === 'heap'
+      ? 'or raise --max-old-space-size'
+      : 'give caches a `maxBytes`, or give the process more memory'
+  return `${node} uses ${amountOf(usage)}. Delete keys, shorten TTLs, ${advice}`
+}
 
-  const advice = 'Delete keys, shorten TTLs, give caches a `maxBytes`, or give the process more memory'
-  return `${node} uses ${amount}. ${advice}`
+function amountOf({ resource, share, limitBytes }: MemoryUsage): string {
+  return `${percent(share)} of its ${Math.round(limitBytes / 2 ** 20)} MiB ${resource} limit`
 }
 
 function percent(share: number): string {

@@ -162,7 +162,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#readIndex = new ReadIndex(replica, (to, message) => this.#channel.send(to, message))
     this.#capacity = new Capacity(context, replica, {
       send: (to, notice) => this.#channel.sendNotice(to, 'full', notice),
-      isLoading: () => this.#storage?.isLoading === true,
+      isLoading: () => this.#storage?.isLoading === true || !this.#changes.isEmpty,
     })
 
     this.#founder = new StoreFounder(context, replica, this.#lifecycle, {

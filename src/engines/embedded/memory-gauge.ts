@@ -6,8 +6,10 @@ export interface Footprint {
   readonly entries: number
   /** The size of all keys and values. */
   readonly bytes: number
-  /** The store is reading data that the two numbers do not include yet. */
+  /** The store holds data that the two numbers do not include. */
   readonly isLoading: boolean
+  /** What it holds in all while a snapshot arrives beside the table that it will replace. */
+  readonly duringTransfer?: Pick<Footprint, 'entries' | 'bytes'> | undefined
 }
 
 /** How much of its scarcest resource a process uses. */
@@ -66,8 +68,9 @@ export class MemoryGauge {
     return () => this.#stores.delete(footprint)
   }
 
-  usage(): MemoryUsage {
-    const { heapBytes, residentBytes } = this.#totals()
+  /** @param withTransfers whether to count the memory that will be free again when the running transfers end */
+  usage(withTransfers = false): MemoryUsage {
+    const { heapBytes, residentBytes } = this.#totals(withTransfers)
     const heapLimit = this.#probe.heapLimitBytes()
     const memoryLimit = this.#probe.memoryLimitBytes()
 
@@ -82,25 +85,27 @@ export class MemoryGauge {
   /**
    * The memory that the whole process needs. Allocators keep the memory of deleted keys for reuse, so the resident size
    * falls late or never, and a full store would stay full. Whatever the stores have freed since their peak is therefore
-   * subtracted, except for the part that the process has already returned to the system.
+   * subtracted, except for the part that the process has already returned to the system. That includes a replaced table.
    */
   #processBytes(storeBytes: number): number {
     const rssBytes = this.#probe.rssBytes()
-    const returnedBytes = Math.max(0, this.#peak.rssBytes - rssBytes)
-    const reusableBytes = Math.max(0, this.#peak.storeBytes - storeBytes - returnedBytes)
-    if (reusableBytes === 0) this.#peak = { storeBytes, rssBytes }
+    const heldBytes = this.#totals(true).residentBytes
+    const keptBytes = this.#peak.storeBytes - Math.max(0, this.#peak.rssBytes - rssBytes)
+    if (heldBytes >= keptBytes) this.#peak = { storeBytes: heldBytes, rssBytes }
+    const reusableBytes = Math.max(heldBytes, keptBytes) - storeBytes
     // Swapped pages are not resident, but the stores still need them.
     return Math.max(storeBytes, rssBytes - reusableBytes)
   }
 
-  #totals(): { heapBytes: number; residentBytes: number; isLoading: boolean } {
+  #totals(withTransfers = false): { heapBytes: number; residentBytes: number; isLoading: boolean } {
     const serviceBytes = [...serviceHeapBytes].reduce((sum, bytes) => sum + bytes(), 0)
     const totals = { heapBytes: serviceBytes, residentBytes: serviceBytes, isLoading: false }
-    for (const footprint of this.#stores) {
-      const { entries, bytes, isLoading } = footprint()
+    for (const measure of this.#stores) {
+      const footprint = measure()
+      const { entries, bytes } = (withTransfers && footprint.duringTransfer) || footprint
       totals.heapBytes += entries * ENTRY_HEAP_BYTES + Math.min(bytes, entries * VALUE_HEAP_BYTES)
       totals.residentBytes += entries * ENTRY_RESIDENT_BYTES + bytes
-      totals.isLoading ||= isLoading
+      totals.isLoading ||= footprint.isLoading
     }
     return totals
   }
@@ -111,7 +116,7 @@ export class MemoryGauge {
 
     this.#probe.afterCollection(() => {
       const { heapBytes, isLoading } = this.#totals()
-      // Data that is being loaded would be attributed to the application, and be counted twice afterwards.
+      // Data that is being loaded or replaced would be attributed to the application, and still be counted afterwards.
       if (!isLoading) this.#otherHeapBytes = this.#probe.heapUsedBytes() - heapBytes
       this.#isWatching = false
       this.#watch()

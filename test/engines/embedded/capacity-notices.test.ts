@@ -1,11 +1,13 @@
-import { expect, it } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { Conditions } from '../../../src/base/conditions.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { Capacity } from '../../../src/engines/embedded/capacity.ts'
 import { MemoryGauge } from '../../../src/engines/embedded/memory-gauge.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
+import { StoredEntry } from '../../../src/store/engine/stored-entry.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-import { append, entries, hello, put } from './replication/peer-messages.ts'
+import { OPTIONS } from './replication/driver.ts'
+import { append, at, entries, hello, put, snapshot } from './replication/peer-messages.ts'
 import { startVoter } from './replication/raft/driven-voter.ts'
 
 const LIMIT_BYTES = 2 ** 30
@@ -15,15 +17,17 @@ function setUp() {
   const [a, clock, warnings, sent] = [startVoter(), new FakeClock(), [] as string[], [] as boolean[]]
   const { replica } = a
   const conditions = new Conditions(clock)
-  const logger = { ...silentLogger, warn: (_: object, message: string) => void warnings.push(message) }
+  const errors: string[] = []
+  const record = (list) => (_: object, message: string) => void list.push(message)
+  const logger = { ...silentLogger, warn: record(warnings), error: record(errors) }
   const context = { name: 'shop', host: { name: 'a', conditions }, logger, options: { heartbeat: 1000 } }
-  const usage = { share: 0 }
+  const usage = { share: 0, heap: 0, rss: 0, collect() {} }
   const gauge = new MemoryGauge({
     heapLimitBytes: () => LIMIT_BYTES,
-    heapUsedBytes: () => 0,
+    heapUsedBytes: () => usage.heap * LIMIT_BYTES,
     memoryLimitBytes: () => LIMIT_BYTES,
-    rssBytes: () => 0,
-    afterCollection() {},
+    rssBytes: () => usage.rss * LIMIT_BYTES,
+    afterCollection: (callback) => (usage.collect = callback),
   })
   gauge.add(() => ({ entries: 0, bytes: usage.share * LIMIT_BYTES, isLoading: false }))
   const capacity = new Capacity(context as unknown as EngineContext, replica, {
@@ -43,7 +47,7 @@ function setUp() {
     capacity.tick(clock.now())
     return replica.full !== undefined
   }
-  return { a, capacity, conditions, gauge, replica, usage, warnings, sent, store, isFullAt }
+  return { a, capacity, conditions, errors, gauge, replica, usage, warnings, sent, store, isFullAt }
 }
 
 it('a store is full from 70% of the memory until 65%, and warns again only after usage was below 45%', () => {
@@ -116,4 +120,68 @@ it('a closed store no longer counts toward the memory of its process', () => {
   expect(gauge.usage().share).toBeGreaterThan(0)
   capacity.close()
   expect(gauge.usage().share).toBe(0)
+})
+
+describe('a snapshot that replaces the table', () => {
+  /** The table has four values, which take `share` of the memory. The process needs another 10%. */
+  function startTransfer(share: number) {
+    const context = setUp()
+    const { a, capacity, usage } = context
+    const valueBytes = (share / 4) * LIMIT_BYTES
+    const send = (version: string, index: number, valueVersion = version): void => {
+      const entry = new StoredEntry(OPTIONS.reader, `${index}`, at(valueVersion), valueBytes, undefined, undefined)
+      a.receive('b', snapshot('1b', version, { index, entries: [entry], ...(index < 3 && { last: undefined }) }))
+      capacity.turnEnded()
+    }
+    usage.rss = 0.1 + share
+    for (const index of [0, 1, 2, 3]) send('1b:9', index)
+    return { ...context, send }
+  }
+
+  it('does not make the store full, although the process keeps the memory of both', () => {
+    const { errors, gauge, isFullAt, send, usage } = startTransfer(0.4)
+    for (const index of [0, 1, 2]) {
+      usage.rss += 0.1
+      send('1b:20', index)
+      expect(gauge.usage().share).toBeCloseTo(0.5)
+    }
+    send('1b:20', 3)
+    expect([isFullAt(0), isFullAt(0.15), errors]).toEqual([false, false, []])
+    expect(gauge.usage().share).toBeCloseTo(0.65)
+  })
+
+  it('is not taken for objects of the application by a garbage collection', () => {
+    const { isFullAt, send, usage } = startTransfer(0.4)
+    send('1b:20', 0)
+    usage.heap = 0.75
+    usage.collect()
+    for (const index of [1, 2, 3]) send('1b:20', index)
+    expect(isFullAt(0)).toBe(false)
+  })
+
+  it('explains once why the process may crash', () => {
+    const { errors, send, usage } = startTransfer(0.56)
+    const counts = [0, 1, 2].map((index) => {
+      usage.rss += 0.14
+      send('1b:20', index)
+      return errors.length
+    })
+    expect(counts).toEqual([0, 1, 1])
+    expect(errors[0]).toMatch(/keeps its outdated copy.*a uses 94% of its 1024 MiB memory limit.*restart it$/)
+  })
+
+  it('takes no memory for the values that it shares with the table', () => {
+    const { gauge, send } = startTransfer(0.4)
+    for (const index of [0, 1, 2]) send('1b:20', index, '1b:9')
+    expect(gauge.usage(true).share).toBeCloseTo(0.5)
+  })
+
+  it('counts instead of the table once it is larger', () => {
+    const { a, gauge } = setUp()
+    const entry = new StoredEntry(OPTIONS.reader, 'k', at('1b:9'), 0.3 * LIMIT_BYTES, undefined, undefined)
+    a.receive('b', snapshot('1b', '1b:9', { entries: [entry], last: undefined }))
+    expect(gauge.usage().share).toBeCloseTo(0.3)
+    a.disconnect('b')
+    expect(gauge.usage().share).toBe(0)
+  })
 })

@@ -108,8 +108,8 @@ export class Driver {
 }
 
 /** Whether a snapshot is arriving, or the leader is comparing tables in order to send one. */
-export function isReceiving({ comparison, entries }: Replica['follower']['receiver']): boolean {
-  return entries !== undefined || comparison !== undefined
+export function isReceiving({ comparison, incoming }: Replica['follower']['receiver']): boolean {
+  return incoming !== undefined || comparison !== undefined
 }
 
 export function only<Kind extends Sent['kind']>(kind: Kind, sent: readonly Sent[]): Extract<Sent, { kind: Kind }>[] {

@@ -145,6 +145,8 @@ export interface TablePart {
 export class IncomingSnapshot {
   /** The entries received so far. */
   readonly entries = new TableEntries()
+  /** Those of them that the table lacks, and that therefore take memory in addition to it. */
+  readonly added = { size: 0, bytes: 0 }
   readonly #from: string
   readonly #id: number
   readonly #read: (key: string) => StoredEntry | undefined
@@ -165,7 +167,13 @@ export class IncomingSnapshot {
   /** Adds the next part. Returns the snapshot when it is complete. */
   add({ lastIncluded, entries, last }: TablePart): TableState | undefined {
     this.#next++
-    for (const entry of entries) this.entries.add(entry.orIdentical(this.#read(entry.key)))
+    for (const entry of entries) {
+      const kept = entry.orIdentical(this.#read(entry.key))
+      this.entries.add(kept)
+      if (kept !== entry) continue
+      this.added.size++
+      this.added.bytes += entry.size
+    }
     if (last === undefined) return undefined
     return { lastIncluded, entries: this.entries, ...last }
   }

@@ -352,12 +352,6 @@ export class Replica implements ReplicaState {
     return this.leading?.readIndexFor(node, query)
   }
 
-  /** The table, or the snapshot that is arriving to replace it if that is already larger. */
-  get largestTable(): { readonly size: number; readonly bytes: number } {
-    const incoming = this.follower.receiver.entries
-    return incoming !== undefined && incoming.bytes > this.table.bytes ? incoming : this.table
-  }
-
   /** Explains why an operation does not fit into the cache limits, or into memory. Undefined if it fits. */
   tooLarge(operation: Operation | Increment): string | undefined {
     const { cache } = this.options

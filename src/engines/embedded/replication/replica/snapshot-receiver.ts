@@ -28,9 +28,9 @@ export class SnapshotReceiver {
     return this.#comparison
   }
 
-  /** The entries that have arrived so far. */
-  get entries(): IncomingSnapshot['entries'] | undefined {
-    return this.#incoming?.entries
+  /** What has arrived so far. */
+  get incoming(): Pick<IncomingSnapshot, 'added' | 'entries'> | undefined {
+    return this.#incoming
   }
 
   /** Does one turn's work on the comparison. */

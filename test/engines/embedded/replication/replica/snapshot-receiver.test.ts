@@ -48,7 +48,7 @@ it('a comparison replaces a snapshot, and is a transfer too', () => {
   const { receiver, start } = setUp()
   receiver.partReceived('b', FIRST_PART)
   expect(start()).toEqual(['1 accept', '1 counted'])
-  expect([receiver.entries, isReceiving(receiver)]).toEqual([undefined, true])
+  expect([receiver.incoming, isReceiving(receiver)]).toEqual([undefined, true])
   receiver.drop()
   expect(receiver.comparison).toBeUndefined()
 })

@@ -72,16 +72,6 @@ it('a snapshot that is older than the table is not installed', () => {
   expect([a.replica.table.size, a.replica.table.lastApplied]).toEqual([1, at('1b:9')])
 })
 
-it('an incoming snapshot counts as the largest table once it has outgrown the current one', () => {
-  const a = startFrom('a', '1b:3', [stored('k', '1b:3', 99)])
-  const sizes = [0, 1].map((index) => {
-    a.receive('b', snapshot('1b', '1b:9', { index, entries: [stored(`${index}`, '1b:9', 59)], last: undefined }))
-    return a.replica.largestTable.bytes
-  })
-  a.disconnect('b')
-  expect([...sizes, a.replica.largestTable.bytes]).toEqual([100, 120, 100])
-})
-
 it('a disk needs the full state once the log has been trimmed beyond what it has', () => {
   const a = startVoter({ bounds: { entries: 1, bytes: 1 << 20 } })
   a.failDisk()
