@@ -10,6 +10,8 @@ import { ignoring, syncDirectory, writeText } from './durable-files.ts'
 export const COPY_FILE = 'copy'
 /** In 1.x, this file named the member whose voting state was in the directory. */
 export const MEMBER_FILE = 'member'
+/** Each process appends a line, so a file with more of them is rewritten. */
+const MAX_LINES = 32
 
 /** What a `copy` file says. */
 export interface CopyRecord {
@@ -17,6 +19,8 @@ export interface CopyRecord {
   readonly id?: string | undefined
   /** The store that the directory belongs to. It outlives the data, so that the directory never founds a second one. */
   readonly storeId?: string | undefined
+  /** The process that last saved here. See `ReplicaOptions.client`. */
+  readonly client?: string | undefined
   /** The id of the copy that has this copy's log and term. Only the holder of that id may use this copy's votes. */
   readonly heir?: string | undefined
   /** The tables and logs are being deleted, and must not be read. */
@@ -34,7 +38,8 @@ export interface CopyRecord {
  *
  * 1. A new id is flushed to this file before the log has it. The file is replaced atomically.
  * 2. The store id is appended only once the log has it. Otherwise, a crash would leave an empty directory that refuses to
- *    found a store. This line needs no flush, because it matters only if the log is lost.
+ *    found a store. This line needs no flush, because it matters only if the log is lost. It also has the client, whose
+ *    loss can only delay a failover.
  *
  * Only the holder of the directory's lock may write, and calls must not overlap.
  */
@@ -44,6 +49,7 @@ export class CopyFile {
   readonly #directory: string
   readonly #path: string
   #record: CopyRecord
+  #isLong: boolean
 
   /** @throws a file system error */
   constructor(directory: string) {
@@ -51,6 +57,7 @@ export class CopyFile {
     this.#path = join(directory, COPY_FILE)
     const lines = exists(this.#path) ? readFileSync(this.#path, 'utf8').split('\n') : []
     this.#record = Object.assign({}, ...lines.map(parseLine))
+    this.#isLong = lines.length > MAX_LINES
   }
 
   get record(): CopyRecord {
@@ -86,16 +93,17 @@ export class CopyFile {
   }
 
   async afterSave({ copy }: ReplicaMeta): Promise<void> {
-    const storeId = copy?.storeId
-    if (storeId === undefined || storeId === this.#record.storeId) return
+    const { client, storeId } = copy ?? {}
+    if (storeId === undefined || (storeId === this.#record.storeId && client === this.#record.client)) return
     // The line break comes first, because a failed attempt may have left part of a line.
-    await writeText(this.#path, 'a', `\n${JSON.stringify({ storeId })}`, false)
-    this.#record = { ...this.#record, storeId }
+    await writeText(this.#path, 'a', `\n${JSON.stringify({ storeId, client })}`, false)
+    this.#record = { ...this.#record, storeId, client }
   }
 
-  /** Whether another program has deleted the file, or the cookie has changed. @param names the directory's files */
+  /** Whether the file is missing or long, or the cookie has changed. @param names the directory's files */
   isOutdated(names: readonly string[]): boolean {
-    return this.#record.id !== undefined && (!names.includes(COPY_FILE) || this.#cookie !== this.#record.cookie)
+    const { cookie, id } = this.#record
+    return id !== undefined && (!names.includes(COPY_FILE) || this.#isLong || this.#cookie !== cookie)
   }
 
   rewrite(): Promise<void> {
@@ -129,6 +137,7 @@ export class CopyFile {
     await rename(`${this.#path}.new`, this.#path)
     if (flushesName) await syncDirectory(this.#directory)
     this.#record = record
+    this.#isLong = false
   }
 }
 

@@ -216,7 +216,8 @@ export class Siblings {
     if (!isShared && folder.storeId !== this.#replica.storeId) return
     const holder = DirectoryLock.lastHolder(path)
     if (this.#isPeer(holder?.client)) return
-    if (holder === undefined) this.#replica.lineage.noteUnlocked(folder.id)
+    // This frees that process's roles, even if the store has a quorum without inheriting its folder.
+    if (holder === undefined && folder.client !== undefined) this.#replica.owners.exited(folder.client)
     // Taking the lock of a blank folder removes it if it is stale.
     const hasStaleLock = holder !== undefined && this.#replica.storeId === undefined
     if (!this.#isOfInterest(folder) && !hasStaleLock) return

@@ -70,6 +70,16 @@ describe('a copy', { timeout: 60_000 }, () => {
     expect(await workers.stores[0].increment('k', 1, WAIT)).toBe(2)
   })
 
+  it('shortens a `copy` file that many restarts have made long', async () => {
+    await writeAlone()
+    const path = join(directory, 'copy')
+    writeFileSync(path, '\n{"client":"earlier"}'.repeat(40), { flag: 'a' })
+    await writeAlone()
+
+    expect(readFileSync(path, 'utf8')).not.toContain('earlier')
+    await writeAlone()
+  })
+
   it('restores a `copy` file that is deleted while it runs', async () => {
     {
       await using workers = await startWorkers([directory])
@@ -127,12 +137,17 @@ describe('processes that share a directory', { timeout: 120_000 }, () => {
     expect(folderPaths(directory)).toHaveLength(Math.max(3, count))
   })
 
-  it.each([1, 2])('free the locks of all three earlier processes at once when only %i return', async (count) => {
+  it.each([1, 2])('free the locks of three voters and a learner at once when only %i return', async (count) => {
     const live = join(root, 'live')
     {
       await using earlier = await startWorkers([live, live, live])
       for (const store of earlier.stores) await store.ready({ ...WAIT, nodes: 2 })
-      const held = await Promise.all(earlier.stores.map((store, i) => store.lock(`job ${i}`, WAIT)))
+      await vi.waitFor(() => expect(earlier.stores[0].status.voters).toHaveLength(3), WAIT)
+      const learner = await earlier.cluster.start('d')
+      await learner.connect(earlier.stores[0].status.nodes)
+      const stores = [...earlier.stores, learner.store({ directory: live })]
+      const held = await Promise.all(stores.map((store, i) => store.lock(`job ${i}`, WAIT)))
+      await vi.waitFor(() => expect(inspectFolder(join(live, 'process-4')).storeId).toBeDefined(), WAIT)
       await earlier.stores[0].put('k', 1, { ...WAIT, durability: 'all' })
       copyAsKilled(live, directory)
       for (const lock of held) await lock.release()
@@ -143,8 +158,8 @@ describe('processes that share a directory', { timeout: 120_000 }, () => {
     await store.ready(WAIT)
 
     // Without a proof that its holder has ended, a lock passes on after 9 seconds.
-    const jobs = [0, 1, 2].map((i) => store.lock(`job ${i}`, () => i, { timeout: 6000 }))
-    expect(await Promise.all(jobs)).toEqual([0, 1, 2])
+    const jobs = [0, 1, 2, 3].map((i) => store.lock(`job ${i}`, () => i, { timeout: 6000 }))
+    expect(await Promise.all(jobs)).toEqual([0, 1, 2, 3])
   })
 
   it('reuse the folders that were inherited', async () => {

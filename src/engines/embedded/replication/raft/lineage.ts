@@ -36,8 +36,6 @@ export class Lineage {
   readonly #replica: Context
   /** The last holders of the directories that this process has inherited. Their hellos may still be in flight. */
   readonly #inheritedFrom = new Set<string | undefined>()
-  /** The voters in the log that this process has started from. */
-  #earlierVoters: readonly VoterInfo[] = []
   /** Runs once an unused disk has caught up. */
   #onStarted: (() => void) | undefined
 
@@ -66,7 +64,6 @@ export class Lineage {
     this.#adoptPredecessors()
     table.configuration ??= firstConfiguration(identity.storeId, options.members)
     replica.findVoters()
-    this.#earlierVoters = replica.voters.all
     copy.isEligible = replica.hasVote && copy.mayVote
     if (identity.ids.length > 0) persistence.continue()
   }
@@ -412,11 +409,6 @@ export class Lineage {
     this.#replica.copy.isEligible ||= this.#replica.hasVote && this.#replica.copy.mayVote
     this.#replica.handshake.announce()
     this.#replica.election.startSoon()
-  }
-
-  /** Frees the roles of the voter whose directory has no lock, even if the store has a quorum without inheriting it. */
-  noteUnlocked(copyId: string | undefined): void {
-    for (const { client, copy } of this.#earlierVoters) if (copy === copyId) this.#replica.owners.exited(client)
   }
 
   /** A directory's lock is free only after its process has ended, or has been frozen for longer than it can hold a role. */
