@@ -1,5 +1,6 @@
 /** @module-tag slow */
 import { describe, expect, it } from 'vitest'
+import { applyLinks } from '../../../src/actors/records/object-graph.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Actor, silentLogger } from '../../../src/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
@@ -161,4 +162,10 @@ it('background work cannot lose a write to what its method has assigned, even af
   scanned.resolve()
 
   expect(await outcome.promise).toMatchObject({ code: 'ERR_ACTOR_STATE' })
+})
+
+it('reads the stored form of a link, and of an object without a prototype', () => {
+  const state = { a: {}, b: [{}] }
+  applyLinks(state, [[['a']], [['a'], ['b', 0]]])
+  expect([state.b[0] === state.a, Object.getPrototypeOf(state.a)]).toEqual([true, null])
 })
