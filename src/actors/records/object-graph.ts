@@ -21,7 +21,7 @@ import {
 export type Step = string | number
 
 /**
- * Two paths from the root: the first place of an object, and another one. A path by itself leads to an object without a
+ * Two paths from the root: the first place of an object, and another one. A single path marks an object without a
  * prototype. This is a stored format.
  */
 export type Link = readonly [first: readonly Step[], other: readonly Step[]] | readonly [path: readonly Step[]]

@@ -38,8 +38,8 @@ export class Capacity {
   readonly #leaveGauge: () => void
   /** The peers that are full. A notice applies only to the incarnation of the store that sent it. */
   readonly #notices = new Map<string, { readonly client: string; readonly reason: string }>()
-  #ownReason: string | undefined
   readonly #isLoading: () => boolean
+  #ownReason: string | undefined
   #hasWarned = false
   #hasReportedTransfer = false
   #checkedSize = 0

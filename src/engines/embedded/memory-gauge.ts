@@ -8,7 +8,7 @@ export interface Footprint {
   readonly bytes: number
   /** The store holds data that the two numbers do not include. */
   readonly isLoading: boolean
-  /** What it holds in all while a snapshot arrives beside the table that it will replace. */
+  /** The combined size of the table and of the incoming snapshot that will replace it. */
   readonly duringTransfer?: Pick<Footprint, 'entries' | 'bytes'> | undefined
 }
 

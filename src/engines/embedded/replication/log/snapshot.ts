@@ -145,7 +145,7 @@ export interface TablePart {
 export class IncomingSnapshot {
   /** The entries received so far. */
   readonly entries = new TableEntries()
-  /** Those of them that the table lacks, and that therefore take memory in addition to it. */
+  /** The count and size of the entries that are not shared with the table, and so take extra memory. */
   readonly added = { size: 0, bytes: 0 }
   readonly #from: string
   readonly #id: number
